@@ -2,9 +2,6 @@
 //!
 //! The lists are in tests/releases/interfaces. tests/daemons/interfaces.rs checks those that need a cluster.
 
-#[path = "../tests/releases/interfaces/list.rs"]
-mod list;
-
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::time::Duration;
@@ -17,6 +14,7 @@ use swarmlet_core::model::{
     NetworkId, NetworkSpec, Role, Service, StoredFile, TaskState, Version,
 };
 use swarmlet_lb::status::{Status, Traffic};
+use swarmlet_test_support::interfaces as list;
 
 use crate::args::{Cli, Command, ServiceCommand};
 use crate::output::samples::{NOW, node, service, task};

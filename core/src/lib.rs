@@ -27,15 +27,13 @@
 //!
 //! [`schema`] holds features back while versions are mixed, and [`invariants`] checks what must hold after every step.
 
-// Test fixtures are shared with other crates, and therefore use this crate's external name.
-#[cfg(test)]
-extern crate self as swarmlet_core;
-
 pub mod apply;
 pub mod changed;
 pub mod command;
 mod data;
 pub mod decision;
+#[doc(hidden)]
+pub mod fixtures;
 pub mod invariants;
 pub mod model;
 pub mod moment;

@@ -1,18 +1,11 @@
 //! Small states for unit tests.
 
-// Also used by the simulation and the benchmarks, which are separate crates.
-#[path = "../tests/simulated/objects.rs"]
-mod objects;
-
-// Also used by the simulation.
-#[path = "../tests/simulated/mounts.rs"]
-mod mounts;
-
 use std::time::Duration;
 
 use crate::apply::{Outcome, apply};
 use crate::command::{Command, Proposal};
 use crate::decision::Decision;
+use crate::fixtures;
 use crate::model::{
     Availability, ContainerStatus, Node, NodeId, NodeSpec, NodeState, Notice, NoticeKind, PortMode,
     PortSpec, Protocol, ServiceId, ServiceMode, ServiceSpec, Task, TaskId, TaskPort, TaskState,
@@ -21,8 +14,7 @@ use crate::model::{
 use crate::round::{Heard, Rounds};
 use crate::state::State;
 
-pub(crate) use mounts::volume;
-pub(crate) use objects::cluster;
+pub(crate) use crate::fixtures::{cluster, volume};
 
 pub(crate) fn node_id(number: u8) -> NodeId {
     NodeId::from_random(u128::from(number))
@@ -34,7 +26,7 @@ pub(crate) fn service_id(number: u8) -> ServiceId {
 
 /// A ready worker with 4 cores and 8 GiB at 10.0.0.`number`.
 pub(crate) fn node(number: u8) -> Node {
-    objects::node(&format!("n{number}"), number, 4, 8 << 30)
+    fixtures::node(&format!("n{number}"), number, 4, 8 << 30)
 }
 
 pub(crate) fn ingress(published: u16, target: u16) -> PortSpec {
@@ -53,7 +45,7 @@ pub(crate) fn ingress(published: u16, target: u16) -> PortSpec {
 pub(crate) fn spec(name: &str, replicas: u32) -> ServiceSpec {
     ServiceSpec {
         mode: ServiceMode::Replicated { replicas },
-        ..objects::spec(name)
+        ..fixtures::spec(name)
     }
 }
 

@@ -34,9 +34,7 @@ mod process;
 mod registry;
 mod request;
 mod run;
-mod seed;
 mod shared;
-pub mod time_limit;
 #[cfg(test)]
 mod time_limit_tests;
 pub mod units;
@@ -59,6 +57,6 @@ pub use process::{Process, processes, resident_bytes};
 pub use registry::{Asked, Registry};
 pub use run::Run;
 pub use rustix::process::{Pid, Signal};
-pub use seed::seed;
 pub use shared::{Alone, SharedHosts, alone};
+pub use swarmlet_test_support::{seed::seed, time_limit};
 pub use wait::wait_until;

@@ -1,4 +1,4 @@
-//! Tests of [`time_limit`](crate::time_limit). In that file, they would run in every crate that includes it.
+//! Tests of [`time_limit`](crate::time_limit), together with the waits of this crate.
 
 use std::{env, process::Command, thread, time::Duration};
 

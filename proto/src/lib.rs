@@ -27,6 +27,8 @@ pub mod clock;
 pub mod convert;
 pub mod durable;
 pub mod expelled;
+#[doc(hidden)]
+pub mod fixtures;
 pub mod format;
 pub mod identity;
 pub mod node_removal;

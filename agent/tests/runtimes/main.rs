@@ -5,5 +5,5 @@
 mod process;
 mod real_engine;
 mod support;
-#[path = "../../../integration-tests/src/time_limit.rs"]
-mod time_limit;
+
+use swarmlet_test_support::time_limit;

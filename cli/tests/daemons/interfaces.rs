@@ -3,8 +3,6 @@
 //! See tests/releases/interfaces/README.md. What needs no daemon is also checked in src/released.rs.
 
 mod help;
-#[path = "../releases/interfaces/list.rs"]
-mod list;
 mod scenario;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,6 +10,8 @@ use std::fmt::Write as _;
 use std::path::Path;
 
 use list::{Entry, FOLDER};
+
+use swarmlet_test_support::interfaces as list;
 
 /// The entries of each list, by the name of its file.
 #[derive(Default)]

@@ -35,9 +35,9 @@ mod roles;
 mod scheduled;
 mod secrets;
 mod stacks;
-#[path = "../../../integration-tests/src/time_limit.rs"]
-mod time_limit;
 mod top;
 mod updates;
 mod viewer;
 mod watching;
+
+use swarmlet_test_support::time_limit;

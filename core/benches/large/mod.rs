@@ -1,12 +1,11 @@
 //! Large clusters for the benchmarks, made by the same commands as real ones.
 
-#[path = "../../tests/simulated/objects.rs"]
-mod objects;
 pub(crate) mod report;
 
 use swarmlet_core::apply::apply;
 use swarmlet_core::command::{Command, Proposal};
 use swarmlet_core::decision::Decision;
+use swarmlet_core::fixtures;
 use swarmlet_core::model::{
     NodeId, PortMode, PortSpec, Protocol, ServiceId, ServiceMode, Timestamp, Version,
 };
@@ -31,12 +30,12 @@ impl World {
         };
         let node = |number: u16| {
             let [high, low] = number.to_be_bytes();
-            let mut node = objects::node(&format!("n{number}"), 0, 16, 64 << 30);
+            let mut node = fixtures::node(&format!("n{number}"), 0, 16, 64 << 30);
             node.id = NodeId::from_random(u128::from(number) + 1);
             node.description.address = [10, 0, high, low].into();
             Box::new(node)
         };
-        let cluster = Box::new(objects::cluster());
+        let cluster = Box::new(fixtures::cluster());
         world.apply(vec![Command::InitCluster {
             cluster,
             node: node(0),
@@ -49,7 +48,7 @@ impl World {
     /// Adds services that publish a port each.
     pub(crate) fn create(&mut self, services: u16, replicas: u32) {
         let create = |number: u16| {
-            let mut spec = objects::spec(&format!("s{number}"));
+            let mut spec = fixtures::spec(&format!("s{number}"));
             spec.mode = ServiceMode::Replicated { replicas };
             spec.task.resources.reservations.nano_cpus = 1_000_000;
             spec.ports = vec![PortSpec {

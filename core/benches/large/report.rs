@@ -1,8 +1,5 @@
 //! Where the figures go, and what they are figures of.
 
-#[path = "../../../integration-tests/bench/src/machine.rs"]
-mod machine;
-
 use std::io::{self, Write as _};
 use std::path::Path;
 use std::time::Duration;
@@ -13,7 +10,7 @@ use criterion::Throughput;
 use criterion::measurement::{Measurement, ValueFormatter};
 use rustix::time::{ClockId, clock_gettime};
 
-pub(crate) use machine::Machine;
+pub(crate) use swarmlet_test_support::machine::Machine;
 
 /// Prints a table, and makes a page of it in the directory that `SWARMLET_BENCH_OUT` names.
 pub(crate) fn publish(

@@ -9,6 +9,7 @@ use std::time::Duration;
 use proptest::prelude::*;
 use swarmlet_core::apply::Rejection;
 use swarmlet_core::deployment;
+use swarmlet_core::fixtures::{self, node};
 use swarmlet_core::model::{
     Condition, Dependency, Deployment, DeploymentId, DeploymentState, FailureAction,
     NAMESPACE_LABEL, NewDeployment, Provenance, RestartCondition, ServiceMode, ServiceSpec,
@@ -18,7 +19,6 @@ use swarmlet_core::verdict::PATIENCE;
 
 use crate::agent::Behaviour;
 use crate::cases;
-use crate::objects::{self, node};
 use crate::simulation::Simulation;
 
 pub(crate) const STACK: &str = "shop";
@@ -118,7 +118,7 @@ impl Shop {
 
     fn specs(&self) -> [ServiceSpec; 2] {
         let spec = |name, image: &str| {
-            let mut spec = objects::spec(name);
+            let mut spec = fixtures::spec(name);
             spec.labels
                 .insert(NAMESPACE_LABEL.to_owned(), STACK.to_owned());
             image.clone_into(&mut spec.task.containers[0].image);

@@ -22,9 +22,9 @@ use std::time::{Duration, Instant};
 use swarmlet_core::model::Service;
 use swarmlet_core::random::Random;
 use swarmlet_core::state::State;
+use swarmlet_test_support::seed::seed;
 
 use crate::scenarios::{Player, files, play};
-use crate::seed::seed;
 use crate::simulation::Simulation;
 
 /// So many runs take about 20 s without optimisation.

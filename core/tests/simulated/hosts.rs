@@ -3,16 +3,18 @@
 use std::time::Duration;
 
 use swarmlet_core::command::Command;
+use swarmlet_core::fixtures;
 use swarmlet_core::hosts::Order;
 use swarmlet_core::model::UpdateState;
+use swarmlet_test_support::seed::seed;
 
+use crate::options;
 use crate::simulation::Simulation;
-use crate::{objects, options};
 
 const MINUTE: Duration = Duration::from_secs(60);
 
 fn cluster(seed: u64, further: u32) -> Simulation {
-    let mut simulation = Simulation::new(seed, objects::node("n1", 1, 4, 8 << 30));
+    let mut simulation = Simulation::new(seed, fixtures::node("n1", 1, 4, 8 << 30));
     simulation.tick = Duration::from_secs(1);
     simulation.scale_hosts(further);
     simulation
@@ -70,12 +72,12 @@ fn check_steady(seed: u64) {
 
 #[test]
 fn a_steady_load_reaches_a_steady_number_of_hosts() {
-    (0..3).for_each(|run| check_steady(crate::seed::seed() + run));
+    (0..3).for_each(|run| check_steady(seed() + run));
 }
 
 #[test]
 fn slow_many_steady_loads_do() {
-    (3..100).for_each(|run| check_steady(crate::seed::seed() + run));
+    (3..100).for_each(|run| check_steady(seed() + run));
 }
 
 #[test]

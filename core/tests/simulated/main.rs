@@ -17,10 +17,6 @@ mod hosts;
 #[cfg(test)]
 mod mixed;
 #[cfg(test)]
-mod mounts;
-#[cfg(test)]
-mod objects;
-#[cfg(test)]
 mod options;
 #[cfg(test)]
 mod placement;
@@ -30,9 +26,6 @@ mod properties;
 mod retries;
 #[cfg(test)]
 mod scenarios;
-#[cfg(test)]
-#[path = "../../../integration-tests/src/seed.rs"]
-mod seed;
 #[cfg(test)]
 mod shown;
 #[cfg(test)]

@@ -20,6 +20,7 @@
 
 use std::time::Duration;
 
+use swarmlet_core::fixtures;
 use swarmlet_core::model::{
     Autoscale, BACKUP_LABEL, Concurrency, Condition, ContainerSpec, Dependency, FailureAction,
     MissedFires, ModeKind, MountKind, Node, OneOffCommand, Platform, PortMode, PortSpec,
@@ -29,7 +30,6 @@ use swarmlet_core::model::{
 
 use crate::agent::Behaviour;
 use crate::simulation::Simulation;
-use crate::{mounts, objects};
 
 pub(crate) fn seconds(text: &str) -> Duration {
     let number: f64 = text.strip_suffix('s').unwrap().parse().unwrap();
@@ -42,7 +42,7 @@ pub(crate) fn behave(simulation: &mut Simulation, name: &str, text: &str) {
 }
 
 pub(crate) fn service(simulation: &mut Simulation, name: &str, options: &[&str]) -> ServiceSpec {
-    let mut spec = objects::spec(name);
+    let mut spec = fixtures::spec(name);
     for option in options {
         set(simulation, &mut spec, option);
     }
@@ -109,12 +109,12 @@ pub(crate) fn set(simulation: &mut Simulation, spec: &mut ServiceSpec, option: &
         }
         "volume" => {
             let (name, path) = value.split_once(':').unwrap();
-            let mut volume = mounts::volume(name);
+            let mut volume = fixtures::volume(name);
             path.clone_into(&mut volume.target);
             spec.task.containers[0].mounts.push(volume);
         }
         "shared" => {
-            let mut path = mounts::volume(value);
+            let mut path = fixtures::volume(value);
             (path.kind, path.target) = (MountKind::Bind, "/shared".to_owned());
             spec.task.containers[0].mounts.push(path);
         }

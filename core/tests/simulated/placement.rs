@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use proptest::prelude::*;
 use swarmlet_core::command::Command;
+use swarmlet_core::fixtures::node;
 use swarmlet_core::model::{
     Node, NodeId, Preference, ServiceSpec, Strategy as Order, Task, TaskState,
 };
 
 use crate::cases;
-use crate::objects::node;
 use crate::options;
 use crate::simulation::Simulation;
 

@@ -8,15 +8,15 @@ use std::time::Duration;
 use proptest::prelude::*;
 use swarmlet_core::apply::Outcome;
 use swarmlet_core::command::Command;
+use swarmlet_core::fixtures::{self, node};
 use swarmlet_core::model::{
     Availability, FailureAction, FailureRatio, NodeId, PortMode, PortSpec, Protocol,
     RestartCondition, ServiceMode, ServiceSpec, TaskId, UpdateConfig, UpdateOrder,
 };
 
 use crate::agent::Behaviour;
-use crate::objects::{self, node};
+use crate::cases;
 use crate::simulation::Simulation;
-use crate::{cases, mounts};
 
 const NODES: u8 = 4;
 const SERVICES: u8 = 3;
@@ -155,7 +155,7 @@ fn spec(number: u8, mode: ServiceMode) -> ServiceSpec {
         options: Default::default(),
         address: None,
     };
-    let mut spec = objects::spec(&format!("s{number}"));
+    let mut spec = fixtures::spec(&format!("s{number}"));
     spec.mode = mode;
     spec.task.resources.reservations.nano_cpus = 50_000_000 * u64::from(number);
     spec.ports = vec![port(u16::from(number) + 80, PortMode::Ingress)];
@@ -165,7 +165,7 @@ fn spec(number: u8, mode: ServiceMode) -> ServiceSpec {
         spec.task.placement.constraints.push(constraint);
     }
     if number != 1 {
-        spec.task.containers[0].mounts = vec![mounts::volume("data")];
+        spec.task.containers[0].mounts = vec![fixtures::volume("data")];
     }
     if mode.is_job() {
         spec.task.restart.condition = Some(RestartCondition::OnFailure);

@@ -7,13 +7,13 @@ use std::time::Duration;
 
 use proptest::prelude::*;
 use swarmlet_core::command::Command;
+use swarmlet_core::fixtures::{self, node};
 use swarmlet_core::model::{
     FailureAction, FailureRatio, RestartCondition, ServiceMode, Task, UpdateConfig, UpdateOrder,
 };
 
 use crate::agent::Behaviour;
 use crate::cases;
-use crate::objects::{self, node};
 use crate::simulation::Simulation;
 
 const NAME: &str = "web";
@@ -97,7 +97,7 @@ fn step() -> impl Strategy<Value = (Step, u32)> {
 impl Setup {
     /// A cluster in which the service has run for a while. `None` if the settings are not valid.
     fn start(&self, seed: u64) -> Option<Simulation> {
-        let mut spec = objects::spec(NAME);
+        let mut spec = fixtures::spec(NAME);
         spec.mode = self.mode();
         spec.task.containers[0].image = GOOD.to_owned();
         spec.task.restart.condition = Some(self.restart);

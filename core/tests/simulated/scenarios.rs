@@ -34,12 +34,12 @@ use std::path::{Path, PathBuf};
 
 use swarmlet_core::apply::Outcome;
 use swarmlet_core::command::Command;
+use swarmlet_core::fixtures::node;
 use swarmlet_core::model::{
     Availability, NodeId, ReportedVolume, Role, TaskId, VolumeCopy, VolumeList,
 };
 
 use crate::disturbed::Disturbance;
-use crate::objects::node;
 use crate::options;
 use crate::shown::{name_of, show};
 use crate::simulation::Simulation;

@@ -11,7 +11,6 @@ mod client;
 mod cluster;
 mod killed;
 mod lb;
-mod machine;
 mod mesh;
 mod network;
 mod node;

@@ -4,7 +4,9 @@ use std::{env, fs, path::Path};
 
 use anyhow::{Context, Result};
 
-use crate::{chart::Chart, machine::Machine, table::Table};
+use swarmlet_test_support::machine::Machine;
+
+use crate::{chart::Chart, table::Table};
 
 /// What a benchmark is about.
 #[derive(Clone, Copy)]

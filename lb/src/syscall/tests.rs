@@ -15,6 +15,7 @@ use std::{
 };
 
 use rustix::io::Errno;
+use swarmlet_test_support::seed;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::TcpStream,
@@ -29,8 +30,6 @@ use support::{
     own_port, ready, soon, time_limit::within, until,
 };
 
-#[path = "../../../integration-tests/src/seed.rs"]
-mod seed;
 #[path = "../../tests/support/mod.rs"]
 mod support;
 

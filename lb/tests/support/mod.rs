@@ -8,8 +8,6 @@
 
 pub(crate) mod keyed;
 pub(crate) mod outside;
-#[path = "../../../integration-tests/src/time_limit.rs"]
-pub(crate) mod time_limit;
 
 use std::{
     future::Future,
@@ -29,6 +27,7 @@ use swarmlet_lb::{
     status::{Ack, EndpointCondition, ListenerStatus},
     table::{Endpoint, EndpointState, ListenAddress, Listener, Policy, Table},
 };
+pub(crate) use swarmlet_test_support::time_limit;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::{TcpListener, TcpSocket, TcpStream},

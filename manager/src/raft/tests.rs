@@ -11,12 +11,11 @@ mod fuzz;
 pub(super) mod network;
 mod oracle;
 mod releases;
-#[path = "../../../integration-tests/src/seed.rs"]
-mod seed;
 mod single;
 mod sluggish;
 mod state;
-#[path = "../../../integration-tests/src/time_limit.rs"]
-mod time_limit;
 mod voters;
 mod weather;
+
+use swarmlet_test_support::seed;
+use swarmlet_test_support::time_limit;

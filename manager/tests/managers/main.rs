@@ -13,6 +13,6 @@ mod joining;
 mod logs;
 mod problems;
 mod services;
-#[path = "../../../integration-tests/src/time_limit.rs"]
-mod time_limit;
 mod versions;
+
+use swarmlet_test_support::time_limit;

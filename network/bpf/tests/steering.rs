@@ -3,8 +3,6 @@
 // Everything here is test code, but the lint knows it in `#[test]` functions only.
 #![allow(clippy::unwrap_used)]
 
-mod isolated;
-
 use std::collections::BTreeSet;
 use std::fs;
 use std::io::{self, ErrorKind};
@@ -15,8 +13,7 @@ use std::time::Duration;
 
 use socket2::{Domain, Socket, Type};
 use swarmlet_bpf::{Open, Protocol, Range, Steering};
-
-use isolated::{isolated, run};
+use swarmlet_test_support::isolated::{isolated, run};
 
 const SERVICE: Ipv4Addr = Ipv4Addr::new(10, 208, 0, 200);
 const BRIDGE: Ipv4Addr = Ipv4Addr::new(10, 208, 0, 9);

@@ -7,13 +7,13 @@ use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4, TcpListener, TcpStream, UdpSo
 use std::os::fd::OwnedFd;
 use std::path::Path;
 
-use crate::authority::{Authority, Leaf};
 use hickory_proto::op::ResponseCode;
 use swarmlet_core::model::{NodeId, Role};
 use swarmlet_lb::control::Client;
 use swarmlet_network::kernel::{Bridge, Kernel, Wanted};
 use swarmlet_network::relay::{CONTAINERS_TCP, CONTAINERS_UDP};
 use swarmlet_network::table::{Network, Peer, Range, Service, Table, Task, TaskState};
+use swarmlet_proto::fixtures::{Authority, Leaf};
 use tokio::task::spawn_blocking;
 
 use crate::dns::{name_server, resolve};

@@ -12,7 +12,6 @@ use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::authority::{Authority, Leaf};
 use crate::process::{MAX_CONNECTIONS, PATIENCE, connect, run_process};
 use rustls::pki_types::ServerName;
 use swarmlet_core::model::{NodeId, Role};
@@ -20,6 +19,7 @@ use swarmlet_lb::control::Client;
 use swarmlet_lb::table as lb;
 use swarmlet_network::relay::{CONTAINERS_TCP, PEERS, Status};
 use swarmlet_network::table::{Network, Peer, Published, Range, Service, Table, Task, TaskState};
+use swarmlet_proto::fixtures::{Authority, Leaf};
 use swarmlet_proto::identity::Identity;
 use swarmlet_proto::tls::relay_client_config;
 use tempfile::TempDir;

@@ -4,14 +4,10 @@
 
 mod as_root_containers;
 mod as_root_kernel;
-#[path = "../../../proto/tests/wire/support/authority.rs"]
-#[allow(dead_code, missing_docs, unreachable_pub)]
-mod authority;
 mod dns;
 mod host;
-#[path = "../../bpf/tests/isolated/mod.rs"]
-mod isolated;
 mod loopback;
 mod process;
-#[path = "../../../integration-tests/src/time_limit.rs"]
-mod time_limit;
+
+use swarmlet_test_support::isolated;
+use swarmlet_test_support::time_limit;

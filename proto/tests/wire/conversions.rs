@@ -8,13 +8,14 @@ use prost::Message;
 use swarmlet_core::apply::apply;
 use swarmlet_core::command::{Command, Proposal};
 use swarmlet_core::diagnosis::Peer;
+use swarmlet_core::fixtures;
 use swarmlet_core::model::{Node, Service, ServiceId, ServiceMode, Task, Timestamp, Version};
 use swarmlet_core::orchestrator::reconcile;
 use swarmlet_core::state::State;
 use swarmlet_proto::convert::{LenientReader, Malformed};
 use swarmlet_proto::{decode_proposal, decode_snapshot, encode_proposal, encode_snapshot, v1};
 
-use crate::{arbitrary, objects};
+use crate::arbitrary;
 
 /// How many variants [`Command`] has. A new one does not compile here until it is counted, and
 /// then must get a strategy.
@@ -521,16 +522,16 @@ fn secrets_are_not_in_debug_output() {
 
 #[test]
 fn a_pass_that_makes_tasks_writes_little_whatever_they_run() {
-    let mut spec = objects::spec("ng");
+    let mut spec = fixtures::spec("ng");
     spec.mode = ServiceMode::Replicated { replicas: 100_000 };
     spec.task.containers[0].env = vec![format!("HEAVY={}", "x".repeat(20_000))];
     let at = Timestamp(1);
-    let mut cluster = objects::cluster();
+    let mut cluster = fixtures::cluster();
     (cluster.root_ca.certificate, cluster.root_ca.key) = (vec![1], vec![1]);
     let commands = vec![
         Command::InitCluster {
             cluster: Box::new(cluster),
-            node: Box::new(objects::node("n1", 1, 4, 8 << 30)),
+            node: Box::new(fixtures::node("n1", 1, 4, 8 << 30)),
         },
         Command::CreateService {
             id: ServiceId::from_random(1),

@@ -8,7 +8,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// A crate's folder and the crates of the workspace that it may depend on.
-const ALLOWED: [(&str, &[&str]); 22] = [
+const ALLOWED: [(&str, &[&str]); 23] = [
+    ("lib/test-support", &[]),
     ("lib/primitives", &[]),
     ("core", &[]),
     ("proto", &["core"]),
@@ -73,7 +74,7 @@ const ALLOWED: [(&str, &[&str]); 22] = [
 ];
 
 /// Every crate may depend on these.
-const FOR_ALL: [&str; 1] = ["primitives"];
+const FOR_ALL: [&str; 2] = ["primitives", "test-support"];
 
 /// Tests and benchmarks of the whole stand above all crates, and nothing depends on them.
 const TOP: [&str; 2] = ["integration-tests", "integration-tests/bench"];

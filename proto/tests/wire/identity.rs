@@ -4,9 +4,9 @@ use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
-use crate::support::authority::{Authority, CLUSTER, Leaf};
 use rcgen::{CertificateParams, DnType, KeyPair};
 use swarmlet_core::model::{ClusterId, NodeId, Role};
+use swarmlet_proto::fixtures::{Authority, CLUSTER, Leaf};
 use swarmlet_proto::identity::{Identity, IdentityError, PeerIdentity, new_key_and_csr};
 use zeroize::Zeroizing;
 

@@ -6,8 +6,6 @@ mod arbitrary;
 mod conversions;
 mod dependency_rule;
 mod identity;
-#[path = "../../../core/tests/simulated/objects.rs"]
-mod objects;
 mod support;
 mod transport;
 mod unknown_values;

@@ -5,11 +5,11 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::support::authority::{Authority, Leaf};
 use crate::support::{TestServer, open_session, routes, who_am_i, within};
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, RootCertStore};
 use swarmlet_core::model::{NodeId, Role};
+use swarmlet_proto::fixtures::{Authority, Leaf};
 use swarmlet_proto::identity::Identity;
 use swarmlet_proto::tls;
 use swarmlet_proto::token::ca_digest;

@@ -1,8 +1,5 @@
 //! Opens the files that releases have stored on a worker with an engine: see `integration-tests/releases/README.md`.
 
-#[path = "../../../../integration-tests/releases/recorded.rs"]
-mod recorded;
-
 use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::Read;
@@ -14,6 +11,7 @@ use swarmlet_core::state::State;
 use swarmlet_proto::blobs::Decoder;
 use swarmlet_proto::identity::Identity;
 use swarmlet_proto::{durable, v1};
+use swarmlet_test_support::recorded;
 
 use crate::files::Vault;
 use crate::kept_logs::KeptLogs;

@@ -34,8 +34,8 @@ use std::io::Write as _;
 use std::ops::Range;
 
 use swarmlet_core::random::Random;
+use swarmlet_test_support::seed::seed;
 
-use crate::seed::seed;
 use pairs::Pairs;
 use play::{Trace, play};
 use promises::Breach;

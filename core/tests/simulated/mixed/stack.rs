@@ -4,12 +4,13 @@ use std::collections::BTreeSet;
 
 use anyhow::{Context, Result, ensure};
 use swarmlet_core::command::Command;
+use swarmlet_core::fixtures;
 use swarmlet_core::model::{NAMESPACE_LABEL, OneOffCommand, ServiceSpec};
 use swarmlet_core::{deployment, one_off, rebalance, release};
 
 use crate::deployments::{STACK, changes, start};
+use crate::options;
 use crate::simulation::Simulation;
-use crate::{objects, options};
 
 #[derive(Default)]
 pub(super) struct Stack {
@@ -55,7 +56,7 @@ impl Stack {
         ensure!(!self.file.is_empty(), "the file is empty");
         let mut asked = Vec::new();
         for (name, options) in &self.file {
-            let mut spec = objects::spec(name);
+            let mut spec = fixtures::spec(name);
             spec.labels
                 .insert(NAMESPACE_LABEL.to_owned(), STACK.to_owned());
             spec.task.containers[0].image.clone_from(image);

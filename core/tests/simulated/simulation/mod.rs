@@ -19,6 +19,7 @@ use swarmlet_core::command::Command;
 use swarmlet_core::diagnosis::Observation;
 use swarmlet_core::drain::Acks;
 use swarmlet_core::events::Observer;
+use swarmlet_core::fixtures::cluster;
 use swarmlet_core::model::{
     Node, NodeId, NodeSpec, RequestTotals, Service, ServiceId, ServiceSpec, Task, TaskId,
     TaskState, TaskStatus, Timestamp, Version,
@@ -31,7 +32,6 @@ use swarmlet_core::{assignment, endpoints, invariants, liveness, rerun};
 
 use crate::agent::{Agent, Behaviour};
 use crate::disturbed::{Disturbance, Kind};
-use crate::objects::cluster;
 pub(crate) use topology::Topology;
 
 /// The default of [`Simulation::tick`].

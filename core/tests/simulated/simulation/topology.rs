@@ -10,13 +10,13 @@ use std::time::Duration;
 
 use swarmlet_core::command::Command;
 use swarmlet_core::disk_space::{self, Lead, Voter};
+use swarmlet_core::fixtures;
 use swarmlet_core::model::{ManagerInfo, Node, NodeId, Role, Timestamp};
 use swarmlet_core::state::State;
 
 use super::Simulation;
 use super::probes::FailingProbes;
 use crate::agent::{Host, LeavePhase, SessionReply};
-use crate::objects;
 
 /// How long managers take to notice that they have no leader, and to elect one.
 const ELECTION: Duration = Duration::from_secs(1);
@@ -68,7 +68,7 @@ impl Simulation {
 
     /// A worker like the others.
     pub(crate) fn new_node(&self, number: u8) -> Node {
-        let mut node = objects::node(&format!("n{number}"), number, 4, 8 << 30);
+        let mut node = fixtures::node(&format!("n{number}"), number, 4, 8 << 30);
         let model = &self.state.nodes().next().unwrap().description;
         node.description.relay_port = model.relay_port;
         node.description.probe_port = model.probe_port;

@@ -1,7 +1,4 @@
-#[path = "../../../../core/tests/simulated/objects.rs"]
-#[allow(dead_code, reason = "other tests create services, too")]
-mod objects;
-
+use swarmlet_core::fixtures;
 use swarmlet_core::model::{Cluster, ClusterSpec, Version};
 
 use super::*;
@@ -15,9 +12,9 @@ fn check_with(pool: &str, routes: &[&str], expected: Option<(&str, &str)>) {
     };
     let cluster = Cluster {
         spec,
-        ..objects::cluster()
+        ..fixtures::cluster()
     };
-    let node = objects::node("host1", 1, 4, 8 << 30);
+    let node = fixtures::node("host1", 1, 4, 8 << 30);
     let state = State::restore(
         Version(1),
         Some(cluster),

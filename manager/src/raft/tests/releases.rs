@@ -1,8 +1,5 @@
 //! Opens the logs, snapshots, backups and images that releases have stored: see `integration-tests/releases/README.md`.
 
-#[path = "../../../../integration-tests/releases/recorded.rs"]
-mod recorded;
-
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io::Read;
@@ -19,6 +16,7 @@ use swarmlet_core::state::State;
 use swarmlet_core::{apply, schema};
 use swarmlet_proto::blobs::{Decoder, digest_of};
 use swarmlet_proto::{encode_comparable, encode_snapshot, v1};
+use swarmlet_test_support::recorded;
 
 use crate::raft::{machine, state_hash, storage};
 use crate::{Backup, BackupSource};

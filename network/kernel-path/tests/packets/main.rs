@@ -6,8 +6,6 @@
 // Everything here is test code, but the lint knows it in `#[test]` functions only.
 #![allow(clippy::unwrap_used)]
 
-#[path = "../../../bpf/tests/isolated/mod.rs"]
-mod isolated;
 mod network;
 mod sockets;
 mod wire;
@@ -23,3 +21,5 @@ mod mishaps;
 mod options;
 mod retries;
 mod strangers;
+
+use swarmlet_test_support::isolated;

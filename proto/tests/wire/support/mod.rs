@@ -3,8 +3,6 @@
 // Each test file is a program of its own and uses a part of this.
 #![allow(dead_code, missing_docs, unreachable_pub)]
 
-pub mod authority;
-
 use std::future::Future;
 use std::net::SocketAddr;
 use std::pin::Pin;

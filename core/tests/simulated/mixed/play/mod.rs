@@ -27,6 +27,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use swarmlet_core::command::Command;
+use swarmlet_core::fixtures;
 use swarmlet_core::model::NodeId;
 use swarmlet_core::node_removal::NodeRemoval;
 use swarmlet_core::operations::{plan_backup, plan_move, plan_restore};
@@ -39,7 +40,6 @@ use super::stack::{self, Stack};
 use super::traffic;
 use crate::agent::Agent;
 use crate::disturbed::{Disturbance, Kind};
-use crate::objects;
 use crate::options::{self, seconds};
 use crate::scenarios::change_node;
 use crate::simulation::Simulation;
@@ -215,7 +215,7 @@ fn cluster(line: &str) -> Simulation {
     let words: Vec<&str> = line.split_whitespace().collect();
     let value = |key: &str| words.iter().find_map(|word| word.strip_prefix(key));
     let node = |number: u8| {
-        let mut node = objects::node(&format!("n{number}"), number, 4, 8 << 30);
+        let mut node = fixtures::node(&format!("n{number}"), number, 4, 8 << 30);
         node.description.relay_port = value("network").map_or(0, |_| 2379);
         node.description.probe_port = 29_999;
         node

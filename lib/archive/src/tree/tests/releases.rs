@@ -1,12 +1,11 @@
 //! Opens the backups of volumes that releases have written: see `integration-tests/releases/README.md`.
 
-#[path = "../../../../../integration-tests/releases/recorded.rs"]
-mod recorded;
-
 use std::fs::{self, File};
 use std::io::{self, Read};
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
+
+use swarmlet_test_support::recorded;
 
 use super::{assert_same, directory, shell};
 use crate::sealed::{Key, Kind, Reader};

@@ -1,6 +1,4 @@
-//! The seed of random tests. Tests of other crates include this file by its path.
-
-#![allow(unreachable_pub, reason = "only this crate exports it")]
+//! The seed of random tests.
 
 /// The number in the variable `SEED`, or 1. It is printed, so a failed test shows it.
 ///

@@ -6,7 +6,7 @@ use anyhow::{Context, Result};
 
 /// The machine, and its load before the run.
 #[derive(Clone, Debug)]
-pub(crate) struct Machine {
+pub struct Machine {
     processors: usize,
     model: String,
     kernel: String,
@@ -16,7 +16,7 @@ pub(crate) struct Machine {
 
 impl Machine {
     /// Reads the machine's properties.
-    pub(crate) fn look() -> Result<Self> {
+    pub fn look() -> Result<Self> {
         let model = fs::read_to_string("/proc/cpuinfo")?
             .lines()
             .find_map(|line| line.strip_prefix("model name"))
@@ -35,7 +35,7 @@ impl Machine {
     }
 
     /// A description of the machine and its load for the head of a report.
-    pub(crate) fn describe(&self) -> Result<String> {
+    pub fn describe(&self) -> Result<String> {
         Ok(format!("{self}, {} at the end.", load_average()?))
     }
 }

@@ -1,4 +1,6 @@
-//! A certificate authority for tests. Tests of other crates include this file.
+//! A certificate authority for tests.
+
+#![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
 use std::time::Duration;
 
@@ -7,10 +9,11 @@ use rcgen::{
     KeyUsagePurpose,
 };
 use swarmlet_core::model::{ClusterId, NodeId, Role};
-use swarmlet_proto::identity::{Identity, role_name};
-use swarmlet_proto::transport::IdentityStore;
 use time::OffsetDateTime;
 use zeroize::Zeroizing;
+
+use crate::identity::{Identity, role_name};
+use crate::transport::IdentityStore;
 
 pub const CLUSTER: u128 = 1;
 
@@ -37,6 +40,12 @@ impl Leaf {
             from: Duration::from_secs(3600),
             until: time::Duration::hours(1),
         }
+    }
+}
+
+impl Default for Authority {
+    fn default() -> Self {
+        Self::new()
     }
 }
 

@@ -7,10 +7,6 @@
 //!
 //! A wait is late only if its condition is met after the limit. If the condition is never met, the
 //! test fails. So callers need not say which waits stand for correctness.
-//!
-//! Tests of other crates include this file by its path. It may only use `std` and `tokio`.
-
-#![allow(dead_code, unreachable_pub, reason = "each crate uses its own part")]
 
 use std::{
     env,

@@ -6,7 +6,7 @@ use std::{env, thread};
 const INSIDE: &str = "SWARMLET_TEST_ISOLATED";
 
 /// Runs `body` in new namespaces: the current test starts itself there again.
-pub(crate) fn isolated(body: impl FnOnce()) {
+pub fn isolated(body: impl FnOnce()) {
     if env::var_os(INSIDE).is_some() {
         run("ip link set lo up");
         return body();
@@ -30,7 +30,7 @@ pub(crate) fn isolated(body: impl FnOnce()) {
 }
 
 /// Runs a command, which must succeed.
-pub(crate) fn run(command: &str) {
+pub fn run(command: &str) {
     let mut words = command.split_whitespace();
     let output = Command::new(words.next().unwrap())
         .args(words)

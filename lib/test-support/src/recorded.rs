@@ -1,4 +1,4 @@
-//! The archives of `record-objects`, for the unit tests of several crates. README.md describes their content.
+//! The archives of `record-objects`. `integration-tests/releases/README.md` describes their content.
 
 use std::path::Path;
 use std::process::Command;
@@ -6,11 +6,11 @@ use std::process::Command;
 use tempfile::TempDir;
 
 /// The archive of each release, unpacked into a directory whose name starts with that of the archive.
-pub(crate) fn objects() -> Vec<TempDir> {
-    let parents = Path::new(env!("CARGO_MANIFEST_DIR")).ancestors();
-    let mut folders = parents.map(|parent| parent.join("integration-tests/releases/objects"));
+pub fn objects() -> Vec<TempDir> {
+    let folder =
+        Path::new(env!("CARGO_MANIFEST_DIR")).join("../../integration-tests/releases/objects");
     let mut unpacked = Vec::new();
-    for archive in folders.find_map(|folder| folder.read_dir().ok()).unwrap() {
+    for archive in folder.read_dir().unwrap() {
         let archive = archive.unwrap();
         let dir = TempDir::with_prefix(archive.file_name()).unwrap();
         let mut tar = Command::new("tar");
@@ -23,13 +23,13 @@ pub(crate) fn objects() -> Vec<TempDir> {
 }
 
 /// The number in the name of an unpacked archive. Each release has all that the one before it has.
-pub(crate) fn format(dir: impl AsRef<Path>) -> u32 {
+pub fn format(dir: impl AsRef<Path>) -> u32 {
     let name = dir.as_ref().file_name().unwrap().to_str().unwrap();
     name.split(['-', '.']).nth(1).unwrap().parse().unwrap()
 }
 
 /// The archives of this format and of later ones.
-pub(crate) fn objects_since(first: u32) -> Vec<TempDir> {
+pub fn objects_since(first: u32) -> Vec<TempDir> {
     let mut unpacked = objects();
     unpacked.retain(|dir| format(dir) >= first);
     assert!(!unpacked.is_empty());

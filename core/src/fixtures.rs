@@ -1,16 +1,15 @@
-//! Nodes, the cluster and services as they are when nothing particular is wanted of them. The
-//! benchmarks use them, too.
+//! Ordinary nodes, clusters, services and mounts, for the tests and benchmarks of all crates.
 
 use std::collections::BTreeMap;
 
-use swarmlet_core::model::{
-    Availability, Cluster, ClusterId, ClusterSpec, ContainerSpec, JoinSecret, Node,
-    NodeDescription, NodeId, NodeSpec, NodeState, NodeStatus, Platform, Resources, Role, RootCa,
-    RuntimeKind, ServiceMode, ServiceSpec, TaskSpec, Timestamp, Version,
+use crate::model::{
+    Availability, Cluster, ClusterId, ClusterSpec, ContainerSpec, JoinSecret, Mount, MountKind,
+    MountOptions, Node, NodeDescription, NodeId, NodeSpec, NodeState, NodeStatus, Platform,
+    Resources, Role, RootCa, RuntimeKind, ServiceMode, ServiceSpec, TaskSpec, Timestamp, Version,
 };
 
 /// A ready worker; the first byte of its identifier comes from its name.
-pub(crate) fn node(name: &str, number: u8, cpus: u64, memory_bytes: u64) -> Node {
+pub fn node(name: &str, number: u8, cpus: u64, memory_bytes: u64) -> Node {
     Node {
         id: NodeId::from_random(u128::from(number)),
         version: Version(0),
@@ -59,7 +58,7 @@ pub(crate) fn node(name: &str, number: u8, cpus: u64, memory_bytes: u64) -> Node
 }
 
 /// A cluster without anything that is secret.
-pub(crate) fn cluster() -> Cluster {
+pub fn cluster() -> Cluster {
     let secret = JoinSecret {
         salt: [0; 16],
         sha256: [0; 32],
@@ -87,7 +86,7 @@ pub(crate) fn cluster() -> Cluster {
 }
 
 /// A service with one replica of `whoami`.
-pub(crate) fn spec(name: &str) -> ServiceSpec {
+pub fn spec(name: &str) -> ServiceSpec {
     ServiceSpec {
         name: name.to_owned(),
         mode: ServiceMode::Replicated { replicas: 1 },
@@ -100,5 +99,16 @@ pub(crate) fn spec(name: &str) -> ServiceSpec {
         }
         .into(),
         ..ServiceSpec::default()
+    }
+}
+
+/// Mounts a volume at `/data`.
+pub fn volume(name: &str) -> Mount {
+    Mount {
+        kind: MountKind::Volume,
+        source: name.to_owned(),
+        target: "/data".to_owned(),
+        read_only: false,
+        options: MountOptions::default(),
     }
 }

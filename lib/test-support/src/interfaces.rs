@@ -1,23 +1,29 @@
-//! The lists of what each release offers. The fast tests and the recorder include this file; see README.md.
+//! The lists of what each release offers. `cli/tests/releases/interfaces/README.md` describes them.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use serde_json::Value;
 
-pub(crate) const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/releases/interfaces");
+/// The folder with the lists and the scenario.
+pub const FOLDER: &str = concat!(
+    env!("CARGO_MANIFEST_DIR"),
+    "/../../cli/tests/releases/interfaces"
+);
 
 /// One thing that a release offers: a line of a list, and the unindented line above it.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Entry {
-    pub(crate) section: String,
-    pub(crate) text: String,
+pub struct Entry {
+    /// The unindented line.
+    pub section: String,
+    /// The line without its indentation.
+    pub text: String,
 }
 
 /// Fails with every entry of the lists with this name that today's program does not offer. `is_offered` also gets the
 /// folder of the release, and returns `None` for entries that it cannot judge.
 #[track_caller]
-pub(crate) fn check(name: &str, mut is_offered: impl FnMut(&Path, &Entry) -> Option<bool>) {
+pub fn check(name: &str, mut is_offered: impl FnMut(&Path, &Entry) -> Option<bool>) {
     let (mut judged, mut lost) = (0, Vec::new());
     for release in releases() {
         let changed = read(&release.join("changed.txt"));
@@ -60,7 +66,7 @@ fn read(path: &Path) -> BTreeSet<Entry> {
 }
 
 /// The steps of scenario.txt, each with the exit code or status that it must lead to.
-pub(crate) fn scenario() -> Vec<(String, String)> {
+pub fn scenario() -> Vec<(String, String)> {
     let text = std::fs::read_to_string(Path::new(FOLDER).join("scenario.txt")).unwrap();
     let text = text.replace(" \\\n   ", "");
     let steps = text.lines().filter(|line| !line.starts_with('#'));
@@ -71,7 +77,7 @@ pub(crate) fn scenario() -> Vec<(String, String)> {
 }
 
 /// The fields of JSON documents with their types, such as `[].Spec.Name string`. Other text has none.
-pub(crate) fn fields(text: &str) -> BTreeSet<String> {
+pub fn fields(text: &str) -> BTreeSet<String> {
     let mut found = BTreeSet::new();
     let documents = serde_json::Deserializer::from_str(text).into_iter::<Value>();
     for document in documents.map_while(Result::ok) {
@@ -92,7 +98,7 @@ pub(crate) fn fields(text: &str) -> BTreeSet<String> {
 }
 
 /// Whether `fields` has a released one. A field that was `null` has no known type.
-pub(crate) fn has_field(fields: &BTreeSet<String>, released: &str) -> bool {
+pub fn has_field(fields: &BTreeSet<String>, released: &str) -> bool {
     match released.strip_suffix("null") {
         Some(path) => fields.iter().any(|field| field.starts_with(path)),
         None => fields.contains(released),
@@ -100,7 +106,7 @@ pub(crate) fn has_field(fields: &BTreeSet<String>, released: &str) -> bool {
 }
 
 /// The plain values of `stack config`, such as `.Services[app_web].Mode.Replicated.Replicas = 2`.
-pub(crate) fn values(text: &str) -> BTreeSet<String> {
+pub fn values(text: &str) -> BTreeSet<String> {
     let mut found = BTreeSet::new();
     let mut note = |path: &str, value: &Value| {
         if !(value.is_null() || value.is_array() || value.is_object()) {
@@ -134,7 +140,7 @@ fn walk(
 }
 
 /// The metrics of a page with their types, and its series with each of their labels.
-pub(crate) fn metrics(page: &str) -> BTreeSet<String> {
+pub fn metrics(page: &str) -> BTreeSet<String> {
     let mut found = BTreeSet::new();
     for line in page.lines() {
         found.extend(line.strip_prefix("# TYPE ").map(str::to_owned));
