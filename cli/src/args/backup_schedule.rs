@@ -11,9 +11,10 @@ pub(crate) enum BackupsCommand {
     /// List backup sets, oldest first
     #[command(visible_alias = "list")]
     Ls(BackupsLsArgs),
-    /// Make a scheduled backup now, of the cluster and its marked volumes
+    /// Run the scheduled backup now
     ///
-    /// The leader makes the backup, and continues if you interrupt the command.
+    /// It includes the cluster and the volumes that have backups enabled. The leader runs the backup, and continues if
+    /// you interrupt the command.
     Run(BackupsRunArgs),
 }
 
@@ -22,7 +23,9 @@ pub(crate) enum BackupsCommand {
 pub(crate) struct BackupsLsArgs {
     #[command(flatten)]
     pub(crate) printed: ListFlags,
-    /// Where to look instead of the destination of scheduled backups; a directory is one on the leader
+    /// Location to list [default: the destination of scheduled backups]
+    ///
+    /// A directory is a path on the leader.
     #[arg(value_name = "s3://BUCKET/PREFIX|DIRECTORY")]
     pub(crate) location: Option<Location>,
 }

@@ -9,14 +9,14 @@ use super::ListFlags;
 /// Commands on the certificates of published names.
 #[derive(Debug, Subcommand)]
 pub(crate) enum CertificateCommand {
-    /// List certificates, with their expiry and the reason for a failed order
+    /// List certificates, with their expiry and any error
     #[command(visible_alias = "list")]
     Ls(ListFlags),
-    /// Order new certificates now, for example after you have corrected DNS
+    /// Request new certificates now, for example after you fix DNS
     ///
-    /// Certificates are renewed automatically. Let's Encrypt issues at most five for a name in a week.
+    /// Certificates are renewed automatically. Let's Encrypt issues at most five per name and week.
     Renew(RenewArgs),
-    /// Show or choose the authority from which certificates are ordered
+    /// Show or set the certificate authority (CA) that issues certificates
     Authority(AuthorityArgs),
 }
 
@@ -34,10 +34,12 @@ pub(crate) struct RenewArgs {
 /// `certificate authority`.
 #[derive(Debug, Args)]
 pub(crate) struct AuthorityArgs {
-    /// Trust only these certificates (PEM) when connecting to the authority [default: the roots of the leader's host]
+    /// PEM file with the root certificates to trust when connecting to the CA
+    ///
+    /// By default, the leader uses the root certificates of its host.
     #[arg(long, value_name = "FILE", requires = "directory")]
     pub(crate) roots: Option<PathBuf>,
-    /// Also replace the certificates that the present authority has issued
+    /// Also replace the certificates that the current CA issued
     #[arg(long, requires = "directory")]
     pub(crate) replace: bool,
     /// letsencrypt, letsencrypt-staging, or the URL of an ACME directory

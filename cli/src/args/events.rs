@@ -8,17 +8,19 @@ use crate::values::{Since, since};
 /// `swarmlet events`.
 #[derive(Debug, Args)]
 pub(crate) struct EventsArgs {
-    /// Wait for new events. Without --since, earlier ones are not shown
+    /// Stream new events; add --since to also show earlier events
     #[arg(short, long)]
     pub(crate) follow: bool,
-    /// Show events since a time (42m for 42 minutes ago, or 2026-11-23T12:00:00Z), or after a log index, which `--format
-    /// json` shows
+    /// Show events since a time, such as 42m or 2026-11-23T12:00:00Z
+    ///
+    /// 42m means 42 minutes ago. A number selects the events after that log index, which `--format json` shows.
     #[arg(long, value_name = "TIME|INDEX", value_parser = since)]
     pub(crate) since: Option<Since>,
-    /// Show only events with type=, event=, node=, service=, task=, network=, secret=, config=, volume=, certificate=, user=
+    /// Show only matching events, such as service=web
     ///
-    /// type= is the kind of the object, event= is what happened to it. The others are names or ids; service= and node=
-    /// include tasks.
+    /// type= is the kind of object, and event= is what happened to it. node=, service=, task=, network=, secret=,
+    /// config=, volume=, certificate= and user= take a name or id. service= and node= include the events of their
+    /// tasks.
     #[arg(long, value_name = "KEY=VALUE")]
     pub(crate) filter: Vec<Filter>,
     /// Print as table (readable lines) or json, or with a Go template

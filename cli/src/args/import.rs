@@ -7,22 +7,22 @@ use clap::{Args, Subcommand};
 /// The systems whose services can be imported.
 #[derive(Debug, Subcommand)]
 pub(crate) enum ImportCommand {
-    /// Print a Compose file for a stack or for services of Docker Swarm
+    /// Convert a Docker Swarm stack or services to a Compose file
     ///
-    /// Run it on a manager of Docker Swarm. It reads the local engine, and changes nothing there. What it cannot carry
-    /// over is a warning, and a comment in the file.
+    /// Run this command on a manager of Docker Swarm. It reads from the local Docker Engine, changes nothing there, and
+    /// prints the file. Each setting that cannot be converted causes a warning and a comment in the file.
     Swarm(ImportSwarmArgs),
-    /// Print a Compose file for task definitions of Amazon ECS
+    /// Convert Amazon ECS task definitions to a Compose file
     ///
-    /// Calls no API of AWS. What it cannot carry over is a warning, and a comment in the file. The IAM policies that
-    /// the services need are printed on standard error.
+    /// The command prints the file, and calls no AWS API. Each setting that cannot be converted causes a warning and a
+    /// comment in the file. The IAM policies that the services need are printed on standard error.
     Ecs(ImportEcsArgs),
 }
 
 /// `import swarm`.
 #[derive(Debug, Args)]
 pub(crate) struct ImportSwarmArgs {
-    /// Copy the secrets from the running containers on this host into the cluster; needs root
+    /// Copy secrets from this host's containers to the cluster; needs root
     #[arg(long)]
     pub(crate) copy_secrets: bool,
     #[command(flatten)]
@@ -35,13 +35,14 @@ pub(crate) struct ImportSwarmArgs {
 /// `import ecs`.
 #[derive(Debug, Args)]
 pub(crate) struct ImportEcsArgs {
-    /// Name of the IAM role of the cluster's hosts, for the policies
+    /// IAM role of the cluster's hosts, used in the printed policies
     #[arg(long, value_name = "NAME", default_value = "swarmlet-prod")]
     pub(crate) host_role: String,
     #[command(flatten)]
     pub(crate) strict: StrictFlag,
-    /// JSON: a task definition, Terraform's list of containers, or the output of `aws ecs describe-services`; - reads
-    /// standard input
+    /// JSON file to convert; - reads standard input
+    ///
+    /// It contains a task definition, Terraform's list of containers, or the output of `aws ecs describe-services`.
     #[arg(required = true, value_name = "FILE")]
     pub(crate) files: Vec<PathBuf>,
 }
@@ -49,7 +50,7 @@ pub(crate) struct ImportEcsArgs {
 /// The flag of both imports.
 #[derive(Debug, Args)]
 pub(crate) struct StrictFlag {
-    /// Exit with 1 after a warning; the file is printed anyway
+    /// Exit with 1 if there is a warning; the file is still printed
     #[arg(long)]
     pub(crate) strict: bool,
 }

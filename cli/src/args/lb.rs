@@ -20,8 +20,9 @@ use crate::values;
 pub(crate) struct LbArgs {
     #[command(subcommand)]
     pub(crate) command: Option<LbCommand>,
-    /// Run a stand-alone balancer with the listeners and endpoints in this TOML file; SIGHUP
-    /// reloads the file
+    /// Run a stand-alone balancer with this TOML file
+    ///
+    /// The file defines the listeners and endpoints. SIGHUP reloads it.
     #[arg(
         long,
         value_name = "FILE",
@@ -29,8 +30,9 @@ pub(crate) struct LbArgs {
         conflicts_with_all = ["ingress_addr", "detached"]
     )]
     pub(crate) config: Option<PathBuf>,
-    /// Replace the balancer at the file's control socket without refusing connections; the old
-    /// process exits after its last connection
+    /// Replace a running balancer without refusing connections
+    ///
+    /// The old balancer is found at the file's control socket, and exits after its last connection closes.
     #[arg(long, requires = "config")]
     pub(crate) takeover: bool,
     /// Socket on which the balancer receives its table from the daemon
@@ -52,7 +54,7 @@ pub(crate) struct LbArgs {
 pub(crate) enum LbCommand {
     /// Show the listeners and endpoints of this node's balancer
     Status(LbStatusArgs),
-    /// Replace this node's balancer with a new process, without refusing connections
+    /// Restart this node's balancer without refusing connections
     Restart(LbRestartArgs),
 }
 
@@ -62,7 +64,7 @@ pub(crate) struct LbStatusArgs {
     /// Print as table or json
     #[arg(long, value_enum, default_value = "table")]
     pub(crate) format: Format,
-    /// Query the balancer at this control socket instead of the daemon's balancer
+    /// Query the balancer at this control socket instead of the daemon's
     #[arg(long, value_name = "PATH")]
     pub(crate) control: Option<PathBuf>,
 }
@@ -70,7 +72,7 @@ pub(crate) struct LbStatusArgs {
 /// `swarmlet lb restart`.
 #[derive(Debug, Args)]
 pub(crate) struct LbRestartArgs {
-    /// Time for the connections of the old process to finish [default: no limit]
+    /// Time for the old process to finish its connections [default: no limit]
     #[arg(long, value_name = "DURATION", value_parser = values::duration)]
     pub(crate) drain_timeout: Option<Duration>,
 }

@@ -31,8 +31,9 @@ pub(crate) enum NodeCommand {
 /// `node ls`.
 #[derive(Debug, Args)]
 pub(crate) struct NodeLsArgs {
-    /// Show only nodes with id=, name=, role=, availability=, node.label=, label= (of the
-    /// engine), membership=
+    /// Show only matching nodes, such as role=manager
+    ///
+    /// The keys are id=, name=, role=, availability=, node.label=, label= (a Docker Engine label) and membership=.
     #[arg(short, long, value_name = "KEY=VALUE")]
     pub(crate) filter: Vec<Filter>,
     #[command(flatten)]
@@ -52,7 +53,7 @@ pub(crate) struct NodeInspectArgs {
 /// `node ps`.
 #[derive(Debug, Args)]
 pub(crate) struct NodePsArgs {
-    /// Show only tasks with id=, name=, desired-state=
+    /// Filter by id=, name= or desired-state=
     #[arg(short, long, value_name = "KEY=VALUE")]
     pub(crate) filter: Vec<Filter>,
     #[command(flatten)]
@@ -79,7 +80,9 @@ pub(crate) struct NodeUpdateArgs {
     /// Remove a label of the node
     #[arg(long, value_name = "KEY")]
     pub(crate) label_rm: Vec<String>,
-    /// Do not ask before a drain stops a task with a volume; only a user at a terminal is asked
+    /// Do not ask before draining a node whose tasks have volumes
+    ///
+    /// The command asks only in a terminal.
     #[arg(short, long, help_heading = "Drain")]
     pub(crate) yes: bool,
     /// Id, id prefix, host name or "self"

@@ -10,22 +10,32 @@ use crate::remote::SshHost;
 /// `swarmlet up`.
 #[derive(Debug, Args)]
 pub(crate) struct UpArgs {
-    /// Hosts as for ssh, whose configuration applies; the user must be root, or use sudo without a password
+    /// Hosts to connect to with ssh
+    ///
+    /// Your SSH configuration applies. The user must be root, or have sudo without a password.
     #[arg(required = true, value_name = "[USER@]HOST[:PORT]")]
     pub(crate) hosts: Vec<SshHost>,
-    /// Program for hosts that cannot run this one, such as hosts with another processor
+    /// swarmlet binary for hosts that cannot run this one
+    ///
+    /// For example, hosts with a different CPU architecture need it.
     #[arg(long, value_name = "PATH")]
     pub(crate) binary: Vec<PathBuf>,
-    /// Install and start Docker on new hosts that lack it, from the packages of their system
+    /// Install and start Docker on new hosts that do not have it
+    ///
+    /// Docker is installed from the distribution's packages.
     #[arg(long)]
     pub(crate) docker: bool,
-    /// Create a separate cluster, even if commands already use one
+    /// Create a separate cluster instead of adding hosts to the current one
     #[arg(long)]
     pub(crate) new_cluster: bool,
-    /// Interface or network in which new hosts reach each other [default: that of the first host's SSH address]
+    /// Interface or network over which new hosts reach each other
+    ///
+    /// The default is the network of the first host's SSH address.
     #[arg(long, value_name = "INTERFACE|CIDR", value_parser = interface_or_network)]
     pub(crate) advertise_addr: Option<String>,
-    /// IPv4 address pool for container networks, if the command creates the cluster [default: as for `init`]
+    /// IPv4 address pool for the container networks of a new cluster
+    ///
+    /// The default is the same as for `init`.
     #[arg(long, value_name = "CIDR", value_parser = crate::values::address_pool)]
     pub(crate) default_addr_pool: Option<Cidr>,
 }
@@ -55,7 +65,7 @@ pub(crate) struct DownArgs {
 /// `swarmlet context`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum ContextCommand {
-    /// Show where commands connect to
+    /// Show which hosts commands connect to
     Show,
     /// Save the hosts that commands connect to by default
     Use(ContextUseArgs),

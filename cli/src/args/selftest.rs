@@ -13,13 +13,13 @@ const MAX_TIME: Duration = Duration::from_secs(2 * 3600);
 /// `swarmlet selftest`.
 #[derive(Debug, Args)]
 pub(crate) struct SelftestArgs {
-    /// Also try the kernel path, and print its rate and that of the relay
+    /// Also test the kernel path, and compare its throughput with the relay
     #[arg(long)]
     pub(crate) kernel_path: bool,
-    /// Also check that silent connections survive, for 400s unless you give another time
+    /// Also check that idle connections stay open (400s without a value)
     #[arg(long, value_name = "DURATION", num_args = 0..=1, default_missing_value = "400s", value_parser = bounded_time)]
     pub(crate) idle: Option<Duration>,
-    /// Time for each step, such as the start of a container; raise it for slow hosts
+    /// Timeout for each step; raise it for slow hosts
     #[arg(long, value_name = "DURATION", default_value = "1m", value_parser = bounded_time)]
     pub(crate) timeout: Duration,
     /// Also fail if a check warns or is skipped

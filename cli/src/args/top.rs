@@ -9,7 +9,7 @@ use crate::values::duration;
 /// `swarmlet top`.
 #[derive(Debug, Args)]
 pub(crate) struct TopArgs {
-    /// Time between two updates of the lists. Events and logs appear at once
+    /// Refresh interval of the lists; events and logs appear immediately
     #[arg(short = 'i', long, value_name = "DURATION", value_parser = interval, default_value = "2s")]
     pub(crate) interval: Duration,
 }
@@ -28,6 +28,6 @@ fn interval(text: &str) -> Result<Duration, String> {
     let interval = duration(text)?;
     match interval >= LEAST {
         true => Ok(interval),
-        false => Err("the shortest interval is 500ms".to_owned()),
+        false => Err("expected an interval of at least 500ms".to_owned()),
     }
 }

@@ -14,8 +14,9 @@ use crate::values;
 #[derive(Debug, Clone, Default, Args)]
 #[command(next_help_heading = "Balancer")]
 pub(crate) struct BalancerFlags {
-    /// Maximum number of client connections on all published ports; further connections wait
-    /// [default: derived from the limit of open files]
+    /// Maximum number of client connections on all published ports
+    ///
+    /// Additional connections wait. The default is derived from the open file limit.
     #[arg(
         long,
         env = "SWARMLET_LB_MAX_CONNECTIONS",
@@ -24,8 +25,9 @@ pub(crate) struct BalancerFlags {
         hide_env_values = true
     )]
     pub(crate) lb_max_connections: Option<usize>,
-    /// Maximum memory for data that the receiver has not accepted yet; above it, the connections
-    /// with the most such data are reset [default: 256m]
+    /// Maximum memory for data buffered for slow receivers [default: 256m]
+    ///
+    /// Above this limit, the connections with the most buffered data are reset.
     #[arg(
         long,
         env = "SWARMLET_LB_MAX_BUFFERED",
@@ -34,7 +36,9 @@ pub(crate) struct BalancerFlags {
         hide_env_values = true
     )]
     pub(crate) lb_max_buffered: Option<usize>,
-    /// Maximum number of connections per client; further connections are reset [default: no limit]
+    /// Maximum number of connections per client [default: no limit]
+    ///
+    /// Additional connections are reset.
     #[arg(
         long,
         env = "SWARMLET_LB_MAX_CONNECTIONS_PER_SOURCE",
@@ -43,8 +47,9 @@ pub(crate) struct BalancerFlags {
         hide_env_values = true
     )]
     pub(crate) lb_max_connections_per_source: Option<u32>,
-    /// Maximum number of new connections per second and client; further connections are reset
-    /// [default: no limit]
+    /// Maximum new connections per second per client [default: no limit]
+    ///
+    /// Additional connections are reset.
     #[arg(
         long,
         env = "SWARMLET_LB_MAX_RATE_PER_SOURCE",
@@ -53,7 +58,7 @@ pub(crate) struct BalancerFlags {
         hide_env_values = true
     )]
     pub(crate) lb_max_rate_per_source: Option<u32>,
-    /// Reset connections without traffic for this time [default: no limit]
+    /// Reset connections that are idle for this long [default: no limit]
     #[arg(
         long,
         env = "SWARMLET_LB_IDLE_TIMEOUT",
@@ -62,7 +67,7 @@ pub(crate) struct BalancerFlags {
         hide_env_values = true
     )]
     pub(crate) lb_idle_timeout: Option<Duration>,
-    /// Reset half-closed connections without traffic for this time [default: no limit]
+    /// Reset half-closed connections idle for this long [default: no limit]
     #[arg(
         long,
         env = "SWARMLET_LB_HALF_CLOSED_TIMEOUT",
@@ -71,8 +76,9 @@ pub(crate) struct BalancerFlags {
         hide_env_values = true
     )]
     pub(crate) lb_half_closed_timeout: Option<Duration>,
-    /// File for the access log, with a line for each connection through a published port [default:
-    /// none]
+    /// File for the access log [default: none]
+    ///
+    /// The log has one line for each connection to a published port.
     #[arg(
         long,
         env = "SWARMLET_LB_ACCESS_LOG",

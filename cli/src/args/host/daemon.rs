@@ -19,7 +19,7 @@ use crate::values;
 /// What runs the containers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum RuntimeArg {
-    /// A Docker engine
+    /// The Docker Engine
     Docker,
     /// Plain processes; the image is the path of an executable
     Process,
@@ -75,7 +75,7 @@ pub(crate) struct DaemonFlags {
         help_heading = "Node"
     )]
     pub(crate) hostname: Option<String>,
-    /// Address on which a manager accepts connections of other nodes [default: 0.0.0.0:2377]
+    /// Address on which a manager listens for other nodes [default: 0.0.0.0:2377]
     #[arg(
         long,
         env = "SWARMLET_LISTEN_ADDR",
@@ -85,7 +85,7 @@ pub(crate) struct DaemonFlags {
         help_heading = "Addresses and ports"
     )]
     pub(crate) listen_addr: Option<SocketAddr>,
-    /// Address on which this node accepts connections to its containers [default: 0.0.0.0:2374]
+    /// Address for connections to this node's containers [default: 0.0.0.0:2374]
     #[arg(
         long,
         env = "SWARMLET_RELAY_ADDR",
@@ -114,7 +114,9 @@ pub(crate) struct DaemonFlags {
         help_heading = "Addresses and ports"
     )]
     pub(crate) ingress_addr: Vec<IpAddr>,
-    /// Runtime of the tasks; fixed while the node belongs to a cluster [default: docker]
+    /// Runtime of the tasks [default: docker]
+    ///
+    /// It cannot change while the node belongs to a cluster.
     #[arg(
         long,
         env = "SWARMLET_RUNTIME",
@@ -123,7 +125,7 @@ pub(crate) struct DaemonFlags {
         help_heading = "Node"
     )]
     pub(crate) runtime: Option<RuntimeArg>,
-    /// Socket of the Docker engine [default: unix:///var/run/docker.sock]
+    /// Socket of the Docker Engine [default: unix:///var/run/docker.sock]
     #[arg(
         long,
         env = "DOCKER_HOST",
@@ -132,7 +134,9 @@ pub(crate) struct DaemonFlags {
         help_heading = "Node"
     )]
     pub(crate) docker_host: Option<String>,
-    /// Address on which clients with a certificate reach swarmlet's Docker API [default: none]
+    /// Serve swarmlet's Docker API with TLS on this address [default: none]
+    ///
+    /// Clients need a certificate.
     #[arg(
         long,
         env = "SWARMLET_DOCKER_TLS_ADDR",
@@ -142,7 +146,9 @@ pub(crate) struct DaemonFlags {
         help_heading = "Docker API"
     )]
     pub(crate) docker_tls_addr: Option<SocketAddr>,
-    /// Directory with cert.pem and key.pem of that address, and ca.pem, which signs the clients
+    /// Directory with cert.pem, key.pem and ca.pem for --docker-tls-addr
+    ///
+    /// ca.pem is the certificate authority that signs the client certificates.
     #[arg(
         long,
         env = "SWARMLET_DOCKER_TLS_DIR",
@@ -182,7 +188,9 @@ pub(crate) struct DaemonFlags {
         help_heading = "Node"
     )]
     pub(crate) reserve_system_memory: Option<u64>,
-    /// Resource that tasks can reserve: gpu=2, or gpu=NAME, repeated for each name
+    /// Resource that tasks can reserve, such as gpu=2
+    ///
+    /// For named resources, repeat the flag with gpu=NAME for each name.
     #[arg(
         long,
         env = "SWARMLET_NODE_GENERIC_RESOURCE",
@@ -192,7 +200,7 @@ pub(crate) struct DaemonFlags {
         help_heading = "Node"
     )]
     pub(crate) node_generic_resource: Vec<String>,
-    /// Interval between heartbeats from the leader to the other managers [default: 150ms]
+    /// Interval of the leader's heartbeats to other managers [default: 150ms]
     #[arg(
         long,
         env = "SWARMLET_RAFT_HEARTBEAT",
@@ -202,8 +210,9 @@ pub(crate) struct DaemonFlags {
         help_heading = "Raft"
     )]
     pub(crate) raft_heartbeat: Option<Duration>,
-    /// Range of the election timeout: time without a heartbeat after which a manager starts an
-    /// election [default: 400ms-800ms]
+    /// Range of the election timeout [default: 400ms-800ms]
+    ///
+    /// A manager starts an election after this time without a heartbeat.
     #[arg(
         long,
         env = "SWARMLET_RAFT_ELECTION",
@@ -390,7 +399,7 @@ pub(crate) struct DemoArgs {
     /// Exit after the requests instead of waiting for Ctrl-C
     #[arg(long)]
     pub(crate) exit: bool,
-    /// Runtime of the tasks [default: docker if an engine responds, otherwise process]
+    /// Runtime of the tasks [default: docker if available, otherwise process]
     #[arg(long, env = "SWARMLET_RUNTIME", value_enum, hide_env_values = true)]
     pub(crate) runtime: Option<RuntimeArg>,
     /// Port to publish [default: 80, or 8080 without root]

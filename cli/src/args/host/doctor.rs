@@ -13,13 +13,13 @@ pub(crate) struct DoctorArgs {
     /// Print as table or json
     #[arg(long, value_enum, default_value = "table")]
     pub(crate) format: Format,
-    /// Manager that this host will join: also check the connection to it
+    /// Also check the connection to this manager, before you join it
     #[arg(long, value_name = "HOST[:PORT]", help_heading = "Before joining")]
     pub(crate) join: Vec<String>,
-    /// Join token: also compare the clocks, and let the manager check this host's ports
+    /// Join token, to also check this host's clock and ports from the manager
     #[arg(long, requires = "join", help_heading = "Before joining")]
     pub(crate) token: Option<String>,
-    /// File that contains the token (other users of this machine can read the command line)
+    /// Read the token from a file, to hide it from other users of this machine
     #[arg(
         long,
         value_name = "PATH",
@@ -28,8 +28,10 @@ pub(crate) struct DoctorArgs {
         help_heading = "Before joining"
     )]
     pub(crate) token_file: Option<PathBuf>,
-    /// Address, interface or network to advertise; with --join, the manager checks the ports there [default: the
-    /// address of --listen-addr, or the local address of the connection to the manager]
+    /// Address, interface or network to advertise
+    ///
+    /// With --join, the manager checks the ports at this address. The default is the address of --listen-addr, or the
+    /// local address of the connection to the manager.
     #[arg(long, value_name = "ADDRESS[:PORT]", help_heading = "Before joining")]
     pub(crate) advertise_addr: Option<String>,
     #[command(flatten)]

@@ -11,8 +11,9 @@ use crate::args::node::AvailabilityArg;
 /// `swarmlet init`.
 #[derive(Debug, Args)]
 pub(crate) struct InitArgs {
-    /// Address at which other nodes reach this node, or its interface or network [default: the address of --listen-addr, or the
-    /// machine's only address]
+    /// Address, interface or network at which other nodes reach this node
+    ///
+    /// The default is the address of --listen-addr, or the machine's only address.
     #[arg(
         long,
         value_name = "ADDRESS[:PORT]",
@@ -22,7 +23,7 @@ pub(crate) struct InitArgs {
     /// Availability of the node for tasks
     #[arg(long, value_enum, default_value = "active", help_heading = "Node")]
     pub(crate) availability: AvailabilityArg,
-    /// Number of ended tasks to keep for each slot; `service ps` shows them
+    /// Number of stopped tasks to keep for each slot, for `service ps`
     #[arg(
         long,
         default_value_t = 5,
@@ -31,7 +32,7 @@ pub(crate) struct InitArgs {
         help_heading = "Cluster"
     )]
     pub(crate) task_history_limit: u32,
-    /// Time in state Unknown after which the tasks of a node are replaced on other nodes
+    /// How long a node can be Unknown before its tasks move to other nodes
     #[arg(
         long,
         value_name = "DURATION",
@@ -51,8 +52,9 @@ pub(crate) struct InitArgs {
         help_heading = "Cluster"
     )]
     pub(crate) default_addr_pool: Cidr,
-    /// Number of managers that the leader keeps, chosen from the nodes that join with the manager token; 0 to choose
-    /// them by hand
+    /// Number of managers to maintain; 0 to choose them manually
+    ///
+    /// The leader chooses them from the nodes that join with the manager token.
     #[arg(
         long,
         default_value_t = 0,
@@ -61,8 +63,9 @@ pub(crate) struct InitArgs {
         help_heading = "Cluster"
     )]
     pub(crate) managers: u32,
-    /// Recover from the permanent loss of most managers: make this node the only manager, and keep
-    /// the services, tasks, workers and tokens
+    /// Recover from a permanent loss of quorum
+    ///
+    /// This node becomes the only manager. Services, tasks, workers and tokens are kept.
     #[arg(long, conflicts_with = "availability", help_heading = "Cluster")]
     pub(crate) force_new_cluster: bool,
     #[command(flatten)]
@@ -75,10 +78,10 @@ pub(crate) struct JoinArgs {
     /// Managers to contact, by name or address, tried in order [default port: 2377]
     #[arg(required_unless_present = "aws", value_name = "HOST[:PORT]")]
     pub(crate) remotes: Vec<String>,
-    /// Join token, printed by `swarmlet join-token` on a manager; determines the role
+    /// Join token from `swarmlet join-token`; it determines the node's role
     #[arg(long, required_unless_present_any = ["token_file", "aws"], help_heading = "Token")]
     pub(crate) token: Option<String>,
-    /// File that contains the token (other users of this machine can read the command line)
+    /// Read the token from a file, to hide it from other users of this machine
     #[arg(
         long,
         value_name = "PATH",
@@ -86,10 +89,12 @@ pub(crate) struct JoinArgs {
         help_heading = "Token"
     )]
     pub(crate) token_file: Option<PathBuf>,
-    /// On EC2: join the cluster with this name by the instance's IAM role, or create the cluster if it does not exist
+    /// On EC2: join this cluster, or create it if it does not exist
+    ///
+    /// The instance authenticates with its IAM role.
     #[arg(long, value_name = "NAME", conflicts_with_all = ["remotes", "token", "token_file"], help_heading = "AWS")]
     pub(crate) aws: Option<swarmlet_aws::ClusterName>,
-    /// With --aws: number of managers that the leader keeps, if this host creates the cluster
+    /// With --aws: number of managers, if this host creates the cluster
     #[arg(
         long,
         default_value_t = 3,
@@ -98,7 +103,7 @@ pub(crate) struct JoinArgs {
         help_heading = "AWS"
     )]
     pub(crate) managers: u32,
-    /// With --aws: IPv4 address pool for container networks, if this host creates the cluster
+    /// With --aws: IPv4 pool for networks, if this host creates the cluster
     #[arg(
         long,
         value_name = "CIDR",
@@ -108,7 +113,9 @@ pub(crate) struct JoinArgs {
         help_heading = "AWS"
     )]
     pub(crate) default_addr_pool: Cidr,
-    /// With --aws: restore the cluster from its newest backup there, once EC2 confirms that all managers are terminated
+    /// With --aws: restore a lost cluster from the newest backup here
+    ///
+    /// The restore starts only after EC2 confirms that all managers are terminated.
     #[arg(
         long,
         value_name = "s3://BUCKET/PREFIX",
@@ -117,7 +124,9 @@ pub(crate) struct JoinArgs {
         help_heading = "AWS"
     )]
     pub(crate) restore_from: Option<swarmlet_core::model::Location>,
-    /// With --aws: schedule daily backups to this place, and store their key, if this host creates the cluster
+    /// With --aws: destination for daily backups of a new cluster
+    ///
+    /// If this host creates the cluster, it schedules the backups and stores the backup key.
     #[arg(
         long,
         value_name = "s3://BUCKET/PREFIX",
@@ -136,8 +145,9 @@ pub(crate) struct JoinArgs {
         help_heading = "AWS"
     )]
     pub(crate) wait_timeout: std::time::Duration,
-    /// Address at which other nodes reach this node, or its interface or network [default: the address of --listen-addr, or the
-    /// local address of the connection to the manager]
+    /// Address, interface or network at which other nodes reach this node
+    ///
+    /// The default is the address of --listen-addr, or the local address of the connection to the manager.
     #[arg(
         long,
         value_name = "ADDRESS[:PORT]",
@@ -154,7 +164,7 @@ pub(crate) struct JoinArgs {
 /// `swarmlet leave`.
 #[derive(Debug, Args)]
 pub(crate) struct LeaveArgs {
-    /// Leave even if this node is a manager and the cluster or its state would be lost
+    /// Let a manager leave even if the cluster loses its quorum or its state
     #[arg(short, long)]
     pub(crate) force: bool,
 }

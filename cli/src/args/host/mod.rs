@@ -21,7 +21,7 @@ pub(crate) enum HostCommand {
     Join(Box<JoinArgs>),
     /// Leave the cluster
     Leave(LeaveArgs),
-    /// Find problems of this host, its node and its cluster, and suggest remedies
+    /// Check this host, its node and its cluster, and suggest fixes
     Doctor(Box<DoctorArgs>),
     /// Run a demo cluster of three nodes on this machine
     Demo(DemoArgs),
