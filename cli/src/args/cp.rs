@@ -7,7 +7,7 @@ use super::ProjectFlags;
 /// `swarmlet cp`.
 #[derive(Debug, Args)]
 pub(crate) struct CpArgs {
-    /// Give the files that are copied into a container to its user
+    /// Make the container's user the owner of files copied into the container
     #[arg(short, long)]
     pub(crate) archive: bool,
     /// If SOURCE is a symbolic link, copy its target
@@ -16,8 +16,9 @@ pub(crate) struct CpArgs {
     /// Do not print which task was used
     #[arg(short, long)]
     pub(crate) quiet: bool,
-    /// SERVICE:PATH, TASK:PATH, a local path, or - for a tar archive on standard input. DIR/. copies
-    /// only the content of a directory
+    /// SERVICE:PATH, TASK:PATH, a local path, or - for a tar archive on standard input
+    ///
+    /// DIR/. copies only the contents of a directory.
     #[arg(value_name = "SOURCE")]
     pub(crate) source: String,
     /// A local path, SERVICE:PATH, TASK:PATH, or - for a tar archive on standard output

@@ -27,22 +27,22 @@ pub(crate) struct EngineFlags {
 /// Lists of engine options for a new service.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct NewEngineFlags {
-    /// Device of the node, HOST[:CONTAINER[:PERMISSIONS]], or the name of a CDI device
+    /// Add a device: HOST[:CONTAINER[:PERMISSIONS]], or a CDI device name
     #[arg(long, value_name = "DEVICE")]
     pub(crate) device: Vec<Device>,
-    /// Name server for names that are not services [default: the node's]
+    /// DNS server for names that are not services [default: the node's]
     #[arg(long, value_name = "ADDRESS")]
     pub(crate) dns: Vec<IpAddr>,
-    /// Option of the resolver, such as ndots:2
+    /// DNS resolver option, such as ndots:2
     #[arg(long, value_name = "OPTION")]
     pub(crate) dns_option: Vec<String>,
-    /// Domain in which short names are searched, or . for none [default: the node's]
+    /// DNS search domain, or . for none [default: the node's]
     #[arg(long, value_name = "DOMAIN")]
     pub(crate) dns_search: Vec<String>,
-    /// Further group of the container's user
+    /// Additional group for the container's user
     #[arg(long, value_name = "NAME|GID")]
     pub(crate) group: Vec<String>,
-    /// Entry of /etc/hosts; the address host-gateway stands for the node
+    /// Add an entry to /etc/hosts; the address host-gateway means the node
     #[arg(long, value_name = "NAME:ADDRESS")]
     pub(crate) host: Vec<ExtraHost>,
     /// Security option, such as no-new-privileges or seccomp=FILE
@@ -51,7 +51,7 @@ pub(crate) struct NewEngineFlags {
     /// Kernel parameter of the container, such as net.core.somaxconn=1024
     #[arg(long, value_name = "NAME=VALUE", value_parser = key_value)]
     pub(crate) sysctl: Vec<(String, String)>,
-    /// Limit of each process, such as nofile=1024:4096
+    /// Resource limit (ulimit), such as nofile=1024:4096
     #[arg(long, value_name = "NAME=SOFT[:HARD]")]
     pub(crate) ulimit: Vec<Ulimit>,
 }
@@ -59,40 +59,40 @@ pub(crate) struct NewEngineFlags {
 /// Changes to lists of engine options.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct EngineEditFlags {
-    /// Add or replace a device of the node; see `service create --device`
+    /// Add or replace a device; see `service create --device`
     #[arg(long, value_name = "DEVICE")]
     pub(crate) device_add: Vec<Device>,
     /// Remove a device by its path
     #[arg(long, value_name = "PATH")]
     pub(crate) device_rm: Vec<String>,
-    /// Add a name server
+    /// Add a DNS server
     #[arg(long, value_name = "ADDRESS")]
     pub(crate) dns_add: Vec<IpAddr>,
-    /// Remove a name server
+    /// Remove a DNS server
     #[arg(long, value_name = "ADDRESS")]
     pub(crate) dns_rm: Vec<IpAddr>,
-    /// Add an option of the resolver
+    /// Add a DNS resolver option
     #[arg(long, value_name = "OPTION")]
     pub(crate) dns_option_add: Vec<String>,
-    /// Remove an option of the resolver
+    /// Remove a DNS resolver option
     #[arg(long, value_name = "OPTION")]
     pub(crate) dns_option_rm: Vec<String>,
-    /// Add a domain in which short names are searched
+    /// Add a DNS search domain
     #[arg(long, value_name = "DOMAIN")]
     pub(crate) dns_search_add: Vec<String>,
-    /// Remove a domain in which short names are searched
+    /// Remove a DNS search domain
     #[arg(long, value_name = "DOMAIN")]
     pub(crate) dns_search_rm: Vec<String>,
-    /// Add a group of the container's user
+    /// Add the container's user to a group
     #[arg(long, value_name = "NAME|GID")]
     pub(crate) group_add: Vec<String>,
-    /// Remove a group of the container's user
+    /// Remove an additional group from the container's user
     #[arg(long, value_name = "NAME|GID")]
     pub(crate) group_rm: Vec<String>,
-    /// Add an entry of /etc/hosts
+    /// Add an entry to /etc/hosts
     #[arg(long, value_name = "NAME:ADDRESS")]
     pub(crate) host_add: Vec<ExtraHost>,
-    /// Remove an entry of /etc/hosts
+    /// Remove an entry from /etc/hosts
     #[arg(long, value_name = "NAME[:ADDRESS]")]
     pub(crate) host_rm: Vec<String>,
     /// Add or replace a security option
@@ -107,10 +107,10 @@ pub(crate) struct EngineEditFlags {
     /// Remove a kernel parameter of the container
     #[arg(long, value_name = "NAME")]
     pub(crate) sysctl_rm: Vec<String>,
-    /// Add or change a limit of each process
+    /// Add or change a resource limit (ulimit)
     #[arg(long, value_name = "NAME=SOFT[:HARD]")]
     pub(crate) ulimit_add: Vec<Ulimit>,
-    /// Remove a limit of each process
+    /// Remove a resource limit (ulimit)
     #[arg(long, value_name = "NAME")]
     pub(crate) ulimit_rm: Vec<String>,
 }

@@ -7,7 +7,7 @@ use super::ProjectFlags;
 /// `swarmlet exec`.
 #[derive(Debug, Args)]
 pub(crate) struct ExecArgs {
-    /// Pass standard input on to the command
+    /// Pass standard input to the command
     #[arg(short, long, help_heading = "Input and terminal")]
     pub(crate) interactive: bool,
     /// Run the command in a terminal
@@ -22,20 +22,22 @@ pub(crate) struct ExecArgs {
         help_heading = "Input and terminal"
     )]
     no_tty: bool,
-    /// User of the command: NAME or UID, optionally with :GROUP [default: that of the container]
+    /// User to run as: NAME|UID[:GROUP] [default: the container's]
     #[arg(short, long, value_name = "USER")]
     pub(crate) user: Option<String>,
-    /// Working directory [default: that of the container]
+    /// Working directory [default: the container's]
     #[arg(short, long, value_name = "DIR")]
     pub(crate) workdir: Option<String>,
-    /// Set an environment variable; a bare NAME takes its value from this shell
+    /// Set an environment variable; NAME alone uses this shell's value
     #[arg(short, long, value_name = "NAME=VALUE")]
     pub(crate) env: Vec<String>,
     /// Give the command all privileges
     #[arg(long)]
     pub(crate) privileged: bool,
-    /// Id, id prefix or name (SERVICE.SLOT) of a task, or a service: then one of its running tasks,
-    /// on this node if possible. In the directory of a Compose file, its names work too
+    /// Service, or the id, id prefix or name (SERVICE.SLOT) of a task
+    ///
+    /// For a service, the command uses one of its running tasks, on this node if possible. In a directory with a
+    /// Compose file, you can use the service names from that file.
     #[arg(value_name = "TASK|SERVICE")]
     pub(crate) target: String,
     /// Command to run, with its arguments

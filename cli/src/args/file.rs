@@ -43,10 +43,13 @@ pub(crate) enum ConfigCommand {
 pub(crate) struct SecretCreateArgs {
     #[command(flatten)]
     pub(crate) common: FileCreateArgs,
-    /// Let the leader read the value: a parameter such as /prod/db, /aws/reference/secretsmanager/NAME, or an ARN
+    /// Read the value from AWS Parameter Store or Secrets Manager
+    ///
+    /// SOURCE is a parameter such as /prod/db, /aws/reference/secretsmanager/NAME, or an ARN. The leader reads the
+    /// value.
     #[arg(long, value_name = "SOURCE", conflicts_with = "file")]
     pub(crate) aws: Option<String>,
-    /// With --aws: take this key of the JSON object in the value
+    /// With --aws: use this key of a value that is a JSON object
     #[arg(long, value_name = "KEY", requires = "aws", conflicts_with = "file")]
     pub(crate) key: Option<String>,
 }
@@ -54,10 +57,12 @@ pub(crate) struct SecretCreateArgs {
 /// `secret create` and `config create`.
 #[derive(Debug, Args)]
 pub(crate) struct FileCreateArgs {
-    /// Label
+    /// Set a label
     #[arg(short, long, value_name = "KEY=VALUE", value_parser = key_value)]
     pub(crate) label: Vec<(String, String)>,
-    /// Fill in placeholders for each task, such as {{.Task.Slot}}, {{env "NAME"}} and {{secret "TARGET"}}
+    /// Treat the value as a template, and render it for each task
+    ///
+    /// Placeholders include {{.Task.Slot}}, {{env "NAME"}} and {{secret "TARGET"}}.
     #[arg(long, value_name = "DRIVER", value_parser = [FileSpec::TEMPLATE_DRIVER])]
     pub(crate) template_driver: Option<String>,
     /// Name
@@ -71,7 +76,7 @@ pub(crate) struct FileCreateArgs {
 /// `secret ls` and `config ls`.
 #[derive(Debug, Args)]
 pub(crate) struct FileLsArgs {
-    /// Show only those with id=, name=, label=
+    /// Filter by id=, name= or label=
     #[arg(short, long, value_name = "KEY=VALUE")]
     pub(crate) filter: Vec<Filter>,
     #[command(flatten)]

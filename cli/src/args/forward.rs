@@ -7,10 +7,14 @@ use super::ProjectFlags;
 /// `swarmlet forward`.
 #[derive(Debug, Args)]
 pub(crate) struct ForwardArgs {
-    /// A service, or the id or name (SERVICE.SLOT) of a task. In the directory of a Compose file, its names work too
+    /// Service, or the id or name (SERVICE.SLOT) of a task
+    ///
+    /// In a directory with a Compose file, you can use the service names from that file.
     #[arg(value_name = "TASK|SERVICE")]
     pub(crate) target: String,
-    /// The port in the task. LOCAL is the port on this computer, by default the same; 0 takes a free one
+    /// Port of the task (REMOTE), and port on this computer (LOCAL)
+    ///
+    /// LOCAL defaults to REMOTE. 0 chooses a free port.
     #[arg(required = true, value_name = "[LOCAL:]REMOTE", value_parser = port)]
     pub(crate) ports: Vec<ForwardedPort>,
     #[command(flatten)]

@@ -7,18 +7,18 @@ use super::ListFlags;
 /// Commands on the images that the cluster stores.
 #[derive(Debug, Subcommand)]
 pub(crate) enum ImageCommand {
-    /// Store images of this computer's Docker in the cluster
+    /// Upload images from this computer's Docker to the cluster
     ///
-    /// Only the layers that the cluster lacks are sent. Services then use the image by its name, without
-    /// a registry. Running services keep their version until they are deployed or updated.
+    /// Only missing layers are sent. Services then use the image by its name, without a registry. Running services keep
+    /// their version until they are deployed or updated.
     Push(ImagePushArgs),
     /// List the images that the cluster stores
     #[command(visible_alias = "list")]
     Ls(ImageLsArgs),
-    /// Remove stored images that no service and no kept deployment needs
+    /// Remove stored images that no service or deployment in the history uses
     #[command(visible_alias = "remove")]
     Rm(ImageRmArgs),
-    /// Remove all stored images that no service and no kept deployment needs
+    /// Remove all stored images that no service or deployment in the history uses
     Prune,
 }
 
@@ -28,7 +28,7 @@ pub(crate) struct ImagePushArgs {
     /// Do not show progress
     #[arg(short, long)]
     pub(crate) quiet: bool,
-    /// Name of an image in the local engine
+    /// Name of an image in the local Docker
     #[arg(required = true, value_name = "IMAGE")]
     pub(crate) images: Vec<String>,
 }
@@ -54,7 +54,7 @@ pub(crate) struct BuildFlags {
     /// Also build the services that have both `build` and `image`
     #[arg(long)]
     pub(crate) build: bool,
-    /// Build with the engine of this node, not with this computer's Docker
+    /// Build images on this node instead of on this computer
     #[arg(long, value_name = "NODE")]
     pub(crate) build_on: Option<String>,
 }

@@ -10,17 +10,17 @@ use crate::values::{Tail, moment, tail};
 pub(crate) enum TaskCommand {
     /// Show the logs of a task
     Logs(TaskLogsArgs),
-    /// Start a task of this host that waits for a manager
+    /// Start a task on this host that is waiting for a manager
     ///
-    /// After a boot, a task that is the only writer of shared storage waits for a manager, because another node may have
-    /// taken it over. Make sure that no other host runs it: two writers can destroy the data.
+    /// After a reboot, a task that is the only writer of shared storage waits for a manager, because another node may
+    /// have taken it over. Make sure that no other host runs the task: two writers can destroy the data.
     Start(TaskStartArgs),
 }
 
 /// `task start`.
 #[derive(Debug, Args)]
 pub(crate) struct TaskStartArgs {
-    /// Name of a task, as `swarmlet doctor` shows it on this host, or of its service
+    /// Name of a task or its service, as `swarmlet doctor` shows it on this host
     #[arg(value_name = "TASK", required = true)]
     pub(crate) tasks: Vec<String>,
 }
@@ -42,7 +42,7 @@ pub(crate) struct ServiceLogsArgs {
 pub(crate) struct StackLogsArgs {
     #[command(flatten)]
     pub(crate) flags: LogFlags,
-    /// Name of the stack [default: that of the Compose file in this directory]
+    /// Name of the stack [default: from the Compose file in this directory]
     #[arg(value_name = "STACK")]
     pub(crate) name: Option<String>,
     /// Services to show, by their names in the Compose file or in the cluster [default: all]
@@ -70,8 +70,9 @@ pub(crate) struct LogFlags {
     /// Follow the log output, including that of new tasks
     #[arg(short, long, help_heading = "Selection")]
     pub(crate) follow: bool,
-    /// Show lines since a time: 2026-11-23T12:00:00Z, or 42m for 42 minutes ago [default time zone:
-    /// UTC]
+    /// Show lines since a time, such as 42m or 2026-11-23T12:00:00Z
+    ///
+    /// 42m means 42 minutes ago. The default time zone is UTC.
     #[arg(long, value_name = "TIME", value_parser = moment, help_heading = "Selection")]
     pub(crate) since: Option<u64>,
     /// Show lines up to a time
@@ -86,7 +87,7 @@ pub(crate) struct LogFlags {
     /// Show the extra attributes that the logging driver adds to each line
     #[arg(long, help_heading = "Output")]
     pub(crate) details: bool,
-    /// Show the lines without changes
+    /// Show the lines without formatting
     #[arg(long, help_heading = "Output")]
     pub(crate) raw: bool,
     /// Do not shorten task ids

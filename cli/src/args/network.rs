@@ -28,12 +28,12 @@ pub(crate) struct NetworkCreateArgs {
     /// Prevent connections to and from outside the network
     #[arg(long)]
     pub(crate) internal: bool,
-    /// IPv4 addresses of the network, such as 10.5.0.0/24 [default: a free block of the cluster's
-    /// address pool]
+    /// IPv4 subnet, such as 10.5.0.0/24 [default: from the address pool]
     #[arg(long, value_name = "CIDR")]
     pub(crate) subnet: Option<Cidr>,
-    /// How connections between containers are forwarded; auto uses the kernel within a node, and kernel also between
-    /// nodes, without encryption
+    /// How connections between containers are forwarded
+    ///
+    /// `auto` uses the kernel path within a node. `kernel` also uses it between nodes, without encryption.
     #[arg(
         long,
         value_name = "MODE",
@@ -44,11 +44,12 @@ pub(crate) struct NetworkCreateArgs {
     /// Label of the network
     #[arg(long, value_name = "KEY=VALUE", value_parser = key_value)]
     pub(crate) label: Vec<(String, String)>,
-    /// Option of Docker's driver: com.docker.network.driver.mtu=N, or encrypted, which is the default
+    /// Driver option: com.docker.network.driver.mtu=N, or encrypted
+    ///
+    /// Networks are encrypted by default.
     #[arg(short, long, value_name = "KEY[=VALUE]")]
     pub(crate) opt: Vec<String>,
-    /// Accepted for scripts written for Docker Swarm; only `overlay` is allowed, and it has no
-    /// effect
+    /// Ignored; `overlay` is accepted for compatibility with Docker Swarm
     #[arg(short, long, value_name = "DRIVER", value_parser = ["overlay"])]
     pub(crate) driver: Option<String>,
     /// Name of the network
@@ -59,7 +60,7 @@ pub(crate) struct NetworkCreateArgs {
 /// `network ls`.
 #[derive(Debug, Args)]
 pub(crate) struct NetworkLsArgs {
-    /// Show only networks with id=, name=, label=, driver=, scope=, type=, dangling=
+    /// Filter by id=, name=, label=, driver=, scope=, type= or dangling=
     #[arg(short, long, value_name = "KEY=VALUE")]
     pub(crate) filter: Vec<Filter>,
     /// Do not shorten ids

@@ -7,7 +7,9 @@ use super::Format;
 /// Flags of commands that can show their effects without applying them.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct DryRunFlags {
-    /// Show the changes without applying them; exit code 0: no changes, 1: changes, 255: error
+    /// Show the changes without applying them
+    ///
+    /// The exit code is 0 for no changes, 1 for changes, and 255 for an error.
     #[arg(long)]
     pub(crate) dry_run: bool,
     /// Print the plan as table or json [default: table]

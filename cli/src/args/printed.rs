@@ -116,7 +116,7 @@ pub(crate) struct InspectArgs {
     /// Print as json, or with a Go template
     #[arg(short, long, default_value = "json")]
     pub(crate) format: OutputFormat,
-    /// Look only at objects of this type
+    /// Inspect only objects of this type
     #[arg(long = "type", value_enum, value_name = "TYPE")]
     pub(crate) kind: Option<ObjectType>,
     /// Id, id prefix or name

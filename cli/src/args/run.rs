@@ -7,7 +7,7 @@ use super::ProjectFlags;
 /// `swarmlet run`.
 #[derive(Debug, Args)]
 pub(crate) struct RunArgs {
-    /// Pass standard input on to the command
+    /// Pass standard input to the command
     #[arg(short, long, help_heading = "Input and terminal")]
     pub(crate) interactive: bool,
     /// Run the command in a terminal
@@ -25,22 +25,24 @@ pub(crate) struct RunArgs {
     /// Has no effect: a one-time task is always removed
     #[arg(long)]
     rm: bool,
-    /// User of the command: NAME or UID, optionally with :GROUP [default: that of the service]
+    /// User to run as: NAME|UID[:GROUP] [default: the service's]
     #[arg(short, long, value_name = "USER")]
     pub(crate) user: Option<String>,
-    /// Working directory [default: that of the service]
+    /// Working directory [default: the service's]
     #[arg(short, long, value_name = "DIR")]
     pub(crate) workdir: Option<String>,
-    /// Set an environment variable; a bare NAME takes its value from this shell
+    /// Set an environment variable; NAME alone uses this shell's value
     #[arg(short, long, value_name = "NAME=VALUE")]
     pub(crate) env: Vec<String>,
-    /// Replace the entrypoint; an empty value removes it [default: that of the service]
+    /// Override the service's entrypoint; an empty value removes it
     #[arg(long, value_name = "COMMAND")]
     pub(crate) entrypoint: Option<String>,
-    /// Id, id prefix or name of a service. In the directory of a Compose file, its names work too
+    /// Id, id prefix or name of a service
+    ///
+    /// In a directory with a Compose file, you can use the service names from that file.
     #[arg(value_name = "SERVICE")]
     pub(crate) service: String,
-    /// Command to run, with its arguments [default: that of the service]
+    /// Command to run, with its arguments [default: the service's]
     #[arg(trailing_var_arg = true, value_name = "COMMAND")]
     pub(crate) command: Vec<String>,
     #[command(flatten)]

@@ -32,20 +32,21 @@ pub(crate) enum ServiceCommand {
     Inspect(ServiceInspectArgs),
     /// Set the number of tasks of services
     Scale(ScaleArgs),
-    /// Move tasks of services to nodes that run fewer of them
+    /// Spread the tasks of services evenly across nodes
     Rebalance(RebalanceArgs),
     /// Change a service
     ///
     /// Settings without a flag stay unchanged; the defaults below apply only to new services. A
     /// change that affects the tasks replaces them, as configured by the --update-* flags.
     Update(Box<ServiceUpdateArgs>),
-    /// Replace the tasks of services, as `service update --force` does
+    /// Restart services by replacing their tasks
     ///
-    /// The services take turns, and each follows its update settings. Steps in `pre_start` and jobs run again.
+    /// This is the same as `service update --force`. The services restart one at a time, each with its update settings.
+    /// Steps in `pre_start` and jobs run again.
     Restart(ServiceRestartArgs),
-    /// Let a canary go on, or switch a blue-green update to the new version
+    /// Promote a canary, or switch a blue-green update to the new version
     Promote(PromoteArgs),
-    /// Roll back a service to the last version whose deployment completed
+    /// Roll back a service to its last successfully deployed version
     Rollback(ServiceRollbackArgs),
     /// Show the logs of a service
     Logs(ServiceLogsArgs),
@@ -71,30 +72,34 @@ pub(crate) struct CreateArgs {
         value_name = "MODE"
     )]
     pub(crate) mode: ModeKind,
-    /// Publish a port: PUBLISHED:TARGET, such as 8080:80 or 53:53/udp, or only TARGET for a free port in
-    /// 30000-32767
+    /// Publish a port, such as 8080:80 (PUBLISHED:TARGET) or 53:53/udp
     #[arg(short, long, value_name = "PORT", value_parser = ports, long_help = crate::values::publish_help())]
     pub(crate) publish: Vec<Ports>,
-    /// Connect the containers to a network, optionally with aliases of the service:
-    /// NETWORK[:ALIAS,ALIAS]; or host for the node's own network, none for no network [default: the
-    /// network `default`]
+    /// Connect to a network: NETWORK[:ALIAS,ALIAS], host or none
+    ///
+    /// Aliases are additional names of the service. `host` uses the node's network, and `none` uses no network. Without
+    /// this flag, the containers join the network `default`.
     #[arg(long, value_name = "NETWORK", value_parser = attachment)]
     pub(crate) network: Vec<Attachment>,
-    /// Set an environment variable; a bare NAME takes its value from this shell
+    /// Set an environment variable; NAME alone uses this shell's value
     #[arg(short, long, value_name = "NAME=VALUE")]
     pub(crate) env: Vec<String>,
     /// Read environment variables from a file
     #[arg(long, value_name = "PATH")]
     pub(crate) env_file: Vec<PathBuf>,
-    /// Mount a file system: type=bind|volume|tmpfs,source=…,target=…,readonly, and Docker's options
-    /// such as volume-driver=… and volume-opt=…
+    /// Add a mount: type=bind|volume|tmpfs,source=…,target=…[,readonly]
+    ///
+    /// Docker's options, such as volume-driver=… and volume-opt=…, also work.
     #[arg(long, value_name = "MOUNT", value_parser = mount)]
     pub(crate) mount: Vec<Mount>,
-    /// Secret for the containers: NAME, or source=NAME,target=PATH,uid=0,gid=0,mode=0400 [default
-    /// target: /run/secrets/NAME]
+    /// Mount a secret, by default at /run/secrets/NAME
+    ///
+    /// The value is NAME, or source=NAME,target=PATH,uid=0,gid=0,mode=0400.
     #[arg(long, value_name = "SECRET", value_parser = file_reference)]
     pub(crate) secret: Vec<FileReference>,
-    /// Config for the containers, in the same form [default target: /NAME]
+    /// Mount a config, by default at /NAME
+    ///
+    /// The value has the same form as for --secret.
     #[arg(long, value_name = "CONFIG", value_parser = file_reference)]
     pub(crate) config: Vec<FileReference>,
     /// Label of the service
@@ -103,16 +108,18 @@ pub(crate) struct CreateArgs {
     /// Label of the containers
     #[arg(long, value_name = "KEY=VALUE", value_parser = key_value)]
     pub(crate) container_label: Vec<(String, String)>,
-    /// Place tasks only on matching nodes: node.labels.zone==a, node.role!=manager
+    /// Run tasks only on matching nodes, such as node.labels.zone==a
+    ///
+    /// != excludes nodes, as in node.role!=manager.
     #[arg(long, value_name = "CONSTRAINT")]
     pub(crate) constraint: Vec<Constraint>,
-    /// Spread tasks over the values of an attribute: spread=node.labels.zone
+    /// Spread tasks across an attribute, such as spread=node.labels.zone
     #[arg(long, value_name = "PREFERENCE")]
     pub(crate) placement_pref: Vec<Preference>,
-    /// Place tasks only on nodes of this platform: linux/arm64
+    /// Run tasks only on nodes of this platform, such as linux/arm64
     #[arg(long, value_name = "OS[/ARCH]", value_parser = platform)]
     pub(crate) platform: Vec<Platform>,
-    /// Resource that a node must have free for a task: gpu=2
+    /// Resource to reserve for each task, such as gpu=2
     #[arg(long, value_name = "KIND=N", value_parser = generic_resource)]
     pub(crate) generic_resource: Vec<(String, u64)>,
     #[command(flatten)]
@@ -127,7 +134,7 @@ pub(crate) struct CreateArgs {
 /// `service ls`.
 #[derive(Debug, Args)]
 pub(crate) struct ServiceLsArgs {
-    /// Show only services with id=, name=, label=, mode=
+    /// Filter by id=, name=, label= or mode=
     #[arg(short, long, value_name = "KEY=VALUE")]
     pub(crate) filter: Vec<Filter>,
     #[command(flatten)]
@@ -137,7 +144,7 @@ pub(crate) struct ServiceLsArgs {
 /// `service ps`.
 #[derive(Debug, Args)]
 pub(crate) struct ServicePsArgs {
-    /// Show only tasks with id=, name=, node=, desired-state=
+    /// Filter by id=, name=, node= or desired-state=
     #[arg(short, long, value_name = "KEY=VALUE")]
     pub(crate) filter: Vec<Filter>,
     #[command(flatten)]
@@ -164,7 +171,7 @@ pub(crate) struct ServiceRunsArgs {
 /// `service inspect`.
 #[derive(Debug, Args)]
 pub(crate) struct ServiceInspectArgs {
-    /// Leave out the settings that were not given, instead of showing their defaults
+    /// Show only the settings that were specified, without defaults
     #[arg(long)]
     pub(crate) given: bool,
     #[command(flatten)]
@@ -207,7 +214,7 @@ pub(crate) struct RebalanceArgs {
     pub(crate) plan: DryRunFlags,
     #[command(flatten)]
     pub(crate) wait: WaitFlags,
-    /// Id, beginning of an id, or name [default: all services]
+    /// Id, id prefix or name [default: all services]
     #[arg(value_name = "SERVICE")]
     pub(crate) services: Vec<String>,
     #[command(flatten)]
@@ -233,7 +240,7 @@ pub(crate) struct ServiceRestartArgs {
 pub(crate) struct PromoteArgs {
     #[command(flatten)]
     pub(crate) wait: WaitFlags,
-    /// Id, beginning of an id, or name
+    /// Id, id prefix or name
     #[arg(value_name = "SERVICE")]
     pub(crate) service: String,
     #[command(flatten)]

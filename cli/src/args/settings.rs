@@ -14,17 +14,20 @@ use crate::values::{key_value, memory, nano_cpus};
 /// service keeps its settings.
 #[derive(Debug, Args)]
 pub(crate) struct ServiceFlags {
-    /// Number of tasks; for a replicated-job, the number of tasks that must complete [default: 1]
+    /// Number of tasks [default: 1]
+    ///
+    /// For a replicated-job, this is the number of tasks that must complete.
     #[arg(long, value_name = "N")]
     pub(crate) replicas: Option<u32>,
-    /// Let the cluster choose the number of tasks in this range, by their CPU use: 2..10
+    /// Scale the number of tasks by CPU usage within a range, such as 2..10
     #[arg(long, value_name = "MIN..MAX")]
     pub(crate) autoscale: Option<Autoscale>,
-    /// Average CPU use to aim for, in percent of --reserve-cpu, or else of --limit-cpu, or else of one CPU [default: 60]
+    /// Target average CPU usage for --autoscale, in percent [default: 60]
+    ///
+    /// The percentage refers to --reserve-cpu if set, otherwise to --limit-cpu, otherwise to one CPU.
     #[arg(long, value_name = "PERCENT")]
     pub(crate) autoscale_cpu: Option<u32>,
-    /// Maximum number of tasks of a replicated-job that run at the same time, 0 for all [default:
-    /// all]
+    /// Maximum concurrent tasks of a replicated-job, 0 for all [default: all]
     #[arg(long, value_name = "N")]
     pub(crate) max_concurrent: Option<u32>,
     /// Maximum CPUs of a task, such as 0.5; 0 for no limit [default: 0]
@@ -39,20 +42,23 @@ pub(crate) struct ServiceFlags {
     /// Memory to reserve for each task [default: 0]
     #[arg(long, value_name = "BYTES", value_parser = memory)]
     pub(crate) reserve_memory: Option<u64>,
-    /// Maximum number of processes and threads of a task, 0 for no limit [default: 0]
+    /// Maximum processes and threads per task, 0 for no limit [default: 0]
     #[arg(long, value_name = "N")]
     pub(crate) limit_pids: Option<u64>,
-    /// Maximum number of tasks of the service per node, 0 for no limit [default: 0]
+    /// Maximum tasks of the service per node, 0 for no limit [default: 0]
     #[arg(long, value_name = "N")]
     pub(crate) replicas_max_per_node: Option<u32>,
-    /// Preference among the nodes with enough free resources [default: spread]
+    /// How to choose among nodes with enough capacity [default: spread]
     #[arg(long, value_name = "STRATEGY", value_parser = one_of(Strategy::WORDS.all).try_map(|text| text.parse::<Strategy>()))]
     pub(crate) placement_strategy: Option<Strategy>,
-    /// Check each task with an HTTP request from its node: /PATH or PORT/PATH; status 200 to 399
-    /// passes
+    /// Check each task's health with an HTTP request to /PATH or PORT/PATH
+    ///
+    /// The task's node sends the request. A status from 200 to 399 passes.
     #[arg(long, value_name = "[PORT]/PATH", value_parser = Probe::http, group = "check")]
     pub(crate) check_http: Option<Probe>,
-    /// Check each task with a TCP connection from its node [default port: the first published port]
+    /// Check each task's health with a TCP connection
+    ///
+    /// The task's node opens the connection. The default port is the first published port.
     #[arg(
         long,
         value_name = "PORT",
@@ -66,8 +72,7 @@ pub(crate) struct ServiceFlags {
     /// Remove the --check-http or --check-tcp check
     #[arg(long, conflicts_with = "check")]
     pub(crate) no_check: bool,
-    /// Command that checks the health of a container; runs in the container's shell [default: the
-    /// image's]
+    /// Health check command, run in the container's shell [default: the image's]
     #[arg(long, value_name = "COMMAND")]
     pub(crate) health_cmd: Option<String>,
     /// Disable health checks, including the image's
@@ -76,8 +81,9 @@ pub(crate) struct ServiceFlags {
     /// Replace the image's entrypoint; split at spaces as in a shell
     #[arg(long, value_name = "COMMAND")]
     pub(crate) entrypoint: Option<String>,
-    /// Logging driver of the tasks; an empty value selects the engine's default [default: the
-    /// engine's default; process runtime: json-file with max-size=10m and max-file=2]
+    /// Logging driver of the tasks [default: Docker's default]
+    ///
+    /// An empty value selects the default. The process runtime defaults to json-file with max-size=10m and max-file=2.
     #[arg(long, value_name = "DRIVER")]
     pub(crate) log_driver: Option<String>,
     /// Option of the logging driver, such as max-size=10m
@@ -100,7 +106,7 @@ pub(crate) struct ServiceFlags {
 /// How registries are asked for images.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct ImageFlags {
-    /// Send this machine's registry credentials (from `docker login`) to the nodes
+    /// Send your registry credentials (from `docker login`) to the nodes
     #[arg(long)]
     pub(crate) with_registry_auth: bool,
     /// Do not query the registry for the image's digest and platforms

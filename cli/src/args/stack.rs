@@ -11,12 +11,12 @@ use super::{
 /// Commands on stacks.
 #[derive(Debug, Subcommand)]
 pub(crate) enum StackCommand {
-    /// Create or update the services of Compose files
+    /// Deploy or update a stack from Compose files
     ///
-    /// Without -c, reads compose.yaml of this directory, as `docker compose` does.
+    /// Without -c, the command reads compose.yaml in this directory, as `docker compose` does.
     #[command(visible_alias = "up")]
     Deploy(StackDeployArgs),
-    /// Print what `deploy` would store, as JSON
+    /// Print the stack as `deploy` would store it, in JSON
     Config(ComposeFlags),
     /// List stacks
     #[command(visible_alias = "list")]
@@ -33,10 +33,10 @@ pub(crate) enum StackCommand {
     History(StackHistoryArgs),
     /// Promote the canaries and blue-green updates of a stack
     Promote(StackPromoteArgs),
-    /// Return a stack to an earlier deployment
+    /// Roll back a stack to an earlier deployment
     ///
-    /// Services, secrets and configs go back together. Jobs and migrations do not run again, and no
-    /// volume is removed.
+    /// Services, secrets and configs are rolled back together. Jobs and migrations do not run again, and no volume is
+    /// removed.
     Rollback(StackRollbackArgs),
     /// Remove stacks with their services and networks
     #[command(visible_aliases = ["remove", "down"])]
@@ -46,8 +46,10 @@ pub(crate) enum StackCommand {
 /// Which Compose files to read.
 #[derive(Debug, Args)]
 pub(crate) struct ComposeFlags {
-    /// Compose file; further ones change the first; - reads from standard input [default:
-    /// compose.yaml and compose.override.yaml]
+    /// Compose file, or - for standard input [default: compose.yaml]
+    ///
+    /// Repeat the flag to merge files: later files override earlier ones. Without the flag, compose.override.yaml is
+    /// also read.
     #[arg(
         short = 'c',
         long = "compose-file",
@@ -60,10 +62,12 @@ pub(crate) struct ComposeFlags {
     /// Also deploy the services of this profile; * for all
     #[arg(long, value_name = "NAME", help_heading = "Compose files")]
     pub(crate) profile: Vec<String>,
-    /// File with variables, in place of .env; further ones change the first
+    /// Read variables from this file instead of .env
+    ///
+    /// Repeat the flag to merge files: later files override earlier ones.
     #[arg(long, value_name = "PATH", help_heading = "Compose files")]
     pub(crate) env_file: Vec<PathBuf>,
-    /// Name of the stack, in place of STACK
+    /// Name of the stack; an alternative to STACK
     #[arg(
         short = 'p',
         long,
@@ -80,10 +84,12 @@ pub(crate) struct ComposeFlags {
 /// Chooses another stack than that of the Compose file in this directory.
 #[derive(Debug, Clone, Default, Args)]
 pub(crate) struct ProjectFlags {
-    /// Name of the stack [default: that of the Compose file in this directory]
+    /// Name of the stack [default: from the Compose file in this directory]
     #[arg(short = 'p', long, value_name = "NAME", help_heading = "Stack")]
     pub(crate) project_name: Option<String>,
-    /// File with the variables that name the stack, in place of .env; containers do not get them
+    /// Read the variables for the stack's name from this file, not .env
+    ///
+    /// The variables are not passed to containers.
     #[arg(long, value_name = "PATH", help_heading = "Stack")]
     pub(crate) env_file: Vec<PathBuf>,
 }
@@ -99,7 +105,7 @@ impl ProjectFlags {
 pub(crate) struct StackName {
     #[command(flatten)]
     project: ProjectFlags,
-    /// Name of the stack [default: that of the Compose file in this directory]
+    /// Name of the stack [default: from the Compose file in this directory]
     #[arg(value_name = "STACK", conflicts_with = "project_name")]
     name: Option<String>,
 }
@@ -118,20 +124,22 @@ impl StackName {
 pub(crate) struct StackDeployArgs {
     #[command(flatten)]
     pub(crate) compose: ComposeFlags,
-    /// Remove services of the stack that the files no longer have
+    /// Remove services that are no longer in the Compose files
     #[arg(long, help_heading = "Compose files")]
     pub(crate) prune: bool,
     #[command(flatten)]
     pub(crate) unguarded: UnguardedFlag,
-    /// Description for `stack history`; cut after 500 bytes
+    /// Description for `stack history`, truncated to 500 bytes
     #[arg(short, long, value_name = "TEXT", help_heading = "History")]
     pub(crate) message: Option<String>,
-    /// Return to the last deployment that succeeded if this one fails; the exit code stays 1
+    /// If the deployment fails, roll back to the last successful one
+    ///
+    /// The exit code is still 1.
     #[arg(long, help_heading = "Waiting")]
     pub(crate) rollback_on_failure: bool,
     #[command(flatten, next_help_heading = "Images")]
     pub(crate) images: ImageFlags,
-    /// When to ask the registry for the digest of a tag
+    /// When to query the registry for the digest of a tag
     #[arg(
         long,
         value_enum,
@@ -152,11 +160,11 @@ pub(crate) struct StackDeployArgs {
 /// The values of `--resolve-image`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum ResolveImage {
-    /// A tag that has moved updates its services
+    /// Update a service if its tag points to a new image
     Always,
-    /// Only for an image whose name has changed; the others keep their digests
+    /// Only if the image name changed; other images keep their digests
     Changed,
-    /// Images whose names have not changed keep their digests
+    /// Images with unchanged names keep their digests
     Never,
 }
 
@@ -170,7 +178,7 @@ pub(crate) struct StackLsArgs {
 /// `stack services`.
 #[derive(Debug, Args)]
 pub(crate) struct StackServicesArgs {
-    /// Show only services with id=, name=, label=, mode=
+    /// Filter by id=, name=, label= or mode=
     #[arg(short, long, value_name = "KEY=VALUE")]
     pub(crate) filter: Vec<Filter>,
     #[command(flatten)]
@@ -182,7 +190,7 @@ pub(crate) struct StackServicesArgs {
 /// `stack ps`.
 #[derive(Debug, Args)]
 pub(crate) struct StackPsArgs {
-    /// Show only tasks with id=, name=, node=, desired-state=
+    /// Filter by id=, name=, node= or desired-state=
     #[arg(short, long, value_name = "KEY=VALUE")]
     pub(crate) filter: Vec<Filter>,
     #[command(flatten)]
@@ -212,11 +220,13 @@ pub(crate) struct StackPromoteArgs {
 /// `stack rollback`.
 #[derive(Debug, Args)]
 pub(crate) struct StackRollbackArgs {
-    /// Number of the deployment to return to [default: after a failure the last success, else the
-    /// success before it]
+    /// Number of the deployment to roll back to
+    ///
+    /// The default is the last successful deployment. If that is the current one, the default is the successful
+    /// deployment before it.
     #[arg(long, value_name = "N", help_heading = "History")]
     pub(crate) to: Option<u32>,
-    /// Description for `stack history` [default: that of the earlier deployment]
+    /// Description for `stack history` [default: the earlier deployment's]
     #[arg(short, long, value_name = "TEXT", help_heading = "History")]
     pub(crate) message: Option<String>,
     #[command(flatten)]
@@ -230,7 +240,9 @@ pub(crate) struct StackRollbackArgs {
 /// `stack rm`.
 #[derive(Debug, Args)]
 pub(crate) struct StackRmArgs {
-    /// Do not ask; only a user at a terminal is asked
+    /// Do not ask for confirmation
+    ///
+    /// The command asks only in a terminal.
     #[arg(short, long)]
     pub(crate) yes: bool,
     #[command(flatten)]
@@ -243,7 +255,9 @@ pub(crate) struct StackRmArgs {
 /// The flag of commands that remove services.
 #[derive(Debug, Args)]
 pub(crate) struct UnguardedFlag {
-    /// Remove a service even if a route of another one relies on its guard, and becomes public
+    /// Remove a service even if another service's route becomes public
+    ///
+    /// This happens if that route relies on the guard (password or IP allowlist) of the removed service.
     #[arg(long)]
     pub(crate) allow_unguarded: bool,
 }

@@ -14,10 +14,12 @@ pub(crate) struct ServiceUpdateArgs {
     /// Image of the tasks
     #[arg(long)]
     pub(crate) image: Option<String>,
-    /// Update the services in a file of AWS CodePipeline, in order, until one fails: [{"name": …, "imageUri": …}]
+    /// Update the services listed in an AWS CodePipeline file
+    ///
+    /// The file contains [{"name": …, "imageUri": …}]. The services are updated in order, until one fails.
     #[arg(long, value_name = "FILE", conflicts_with_all = ["image", "service", "rollback", "check_version"])]
     pub(crate) image_definitions: Option<std::path::PathBuf>,
-    /// Turn autoscaling off; the number of tasks stays
+    /// Turn autoscaling off, and keep the current number of tasks
     #[arg(long, conflicts_with_all = ["autoscale", "autoscale_cpu"])]
     pub(crate) no_autoscale: bool,
     /// Arguments for the image; split at spaces as a shell does
@@ -26,13 +28,13 @@ pub(crate) struct ServiceUpdateArgs {
     /// Replace all tasks even if nothing else changes
     #[arg(long)]
     pub(crate) force: bool,
-    /// Roll back to the last version whose deployment completed
+    /// Roll back to the last successfully deployed version
     #[arg(long)]
     pub(crate) rollback: bool,
     /// Change the service only if it still has this version
     #[arg(long, value_name = "VERSION")]
     pub(crate) check_version: Option<u64>,
-    /// Set an environment variable; a bare NAME takes its value from this shell
+    /// Set an environment variable; NAME alone uses this shell's value
     #[arg(long, value_name = "NAME=VALUE")]
     pub(crate) env_add: Vec<String>,
     /// Remove an environment variable
@@ -53,16 +55,20 @@ pub(crate) struct ServiceUpdateArgs {
     /// Add or replace a mount
     #[arg(long, value_name = "MOUNT", value_parser = mount)]
     pub(crate) mount_add: Vec<Mount>,
-    /// Remove the mount at a path of the container
+    /// Remove the mount at this path in the container
     #[arg(long, value_name = "TARGET")]
     pub(crate) mount_rm: Vec<String>,
-    /// Add a secret, or replace the one with the same target; see `service create --secret`
+    /// Add a secret, or replace the one with the same target
+    ///
+    /// For the syntax, see `service create --secret`.
     #[arg(long, value_name = "SECRET", value_parser = file_reference)]
     pub(crate) secret_add: Vec<FileReference>,
     /// Remove a secret
     #[arg(long, value_name = "NAME")]
     pub(crate) secret_rm: Vec<String>,
-    /// Add a config, or replace the one with the same target; see `service create --config`
+    /// Add a config, or replace the one with the same target
+    ///
+    /// For the syntax, see `service create --config`.
     #[arg(long, value_name = "CONFIG", value_parser = file_reference)]
     pub(crate) config_add: Vec<FileReference>,
     /// Remove a config
@@ -71,11 +77,12 @@ pub(crate) struct ServiceUpdateArgs {
     /// Add or replace a published port; see `service create --publish`
     #[arg(long, value_name = "PORT", value_parser = ports)]
     pub(crate) publish_add: Vec<Ports>,
-    /// Remove a published port: PUBLISHED:TARGET, or one of the two; add /udp for a UDP port
+    /// Remove a published port: PUBLISHED:TARGET, or either number
+    ///
+    /// Add /udp for a UDP port.
     #[arg(long, value_name = "PORT[/PROTOCOL]", value_parser = ports)]
     pub(crate) publish_rm: Vec<Ports>,
-    /// Connect the containers to another network, or change the service's aliases in a network:
-    /// NETWORK[:ALIAS,ALIAS]
+    /// Connect to a network, or change its aliases: NETWORK[:ALIAS,ALIAS]
     #[arg(long, value_name = "NETWORK", value_parser = attachment)]
     pub(crate) network_add: Vec<Attachment>,
     /// Disconnect the containers from a network
@@ -87,7 +94,7 @@ pub(crate) struct ServiceUpdateArgs {
     /// Remove a placement constraint
     #[arg(long, value_name = "CONSTRAINT")]
     pub(crate) constraint_rm: Vec<Constraint>,
-    /// Add a placement preference, with a lower priority than the existing ones
+    /// Add a placement preference, with the lowest priority
     #[arg(long, value_name = "PREFERENCE")]
     pub(crate) placement_pref_add: Vec<Preference>,
     /// Remove a placement preference
@@ -99,7 +106,7 @@ pub(crate) struct ServiceUpdateArgs {
     /// Remove a platform; without platforms, all nodes are allowed
     #[arg(long, value_name = "OS[/ARCH]", value_parser = platform)]
     pub(crate) platform_rm: Vec<Platform>,
-    /// Add or change a resource that a node must have free for a task: gpu=2
+    /// Add or change a resource to reserve for each task, such as gpu=2
     #[arg(long, value_name = "KIND=N", value_parser = generic_resource)]
     pub(crate) generic_resource_add: Vec<(String, u64)>,
     /// Remove the reservation of a resource

@@ -7,18 +7,19 @@ use super::{Filter, InspectFlags, ListFlags};
 /// Commands on volumes.
 #[derive(Debug, Subcommand)]
 pub(crate) enum VolumeCommand {
-    /// List volumes, with the node that has the data of each
+    /// List volumes, and the node that stores each volume
     #[command(visible_alias = "list")]
     Ls(VolumeLsArgs),
     /// Show details of volumes, as JSON or readable text
     Inspect(VolumeInspectArgs),
-    /// Choose the copy of a volume that tasks use
+    /// Choose which node's copy of a volume tasks use
     ///
-    /// No data is copied or deleted. The command is refused while a task uses another copy.
+    /// No data is copied or deleted. The command fails while a task uses another copy.
     Use(VolumeUseArgs),
-    /// Give volumes up: tasks that wait for their data start elsewhere, with empty volumes
+    /// Forget volumes, so that their tasks start with empty volumes
     ///
-    /// Without --node, the data is not deleted. It stays on its node, as a volume of the container engine.
+    /// Tasks that are waiting for the data then start on another node. Without --node, the data is not deleted: it
+    /// remains on its node as a Docker volume.
     #[command(visible_alias = "remove")]
     Rm(VolumeRmArgs),
     #[command(flatten)]
@@ -28,10 +29,10 @@ pub(crate) enum VolumeCommand {
 /// `volume ls`.
 #[derive(Debug, Args)]
 pub(crate) struct VolumeLsArgs {
-    /// Show only volumes with name=, node=
+    /// Filter by name= or node=
     #[arg(short, long, value_name = "KEY=VALUE")]
     pub(crate) filter: Vec<Filter>,
-    /// List every named volume that the engine of a node has, once per node
+    /// List every named Docker volume on every node
     #[arg(long)]
     pub(crate) copies: bool,
     #[command(flatten)]
@@ -60,7 +61,9 @@ pub(crate) struct VolumeUseArgs {
 /// `volume rm`.
 #[derive(Debug, Args)]
 pub(crate) struct VolumeRmArgs {
-    /// Delete the copy on this node, with its data; refused for the copy that tasks use
+    /// Delete the copy on this node, including its data
+    ///
+    /// The copy that tasks use cannot be deleted.
     #[arg(long, value_name = "NODE")]
     pub(crate) node: Option<String>,
     /// Name of the volume

@@ -14,20 +14,24 @@ use crate::values::duration;
 pub(crate) enum VolumeDataCommand {
     /// Write an encrypted backup of a volume
     ///
-    /// The tasks of the volume stop while its files are read, unless --dump is given. They start again in any case.
+    /// The tasks that use the volume stop while its files are read, unless you pass --dump. They start again even if
+    /// the backup fails.
     Backup(VolumeBackupArgs),
     /// Replace the data of a volume with a backup or a tar archive
     ///
-    /// Nothing changes before all data is on the node and verified. The volume need not exist, and its host may be gone.
-    /// A dump is loaded into an empty volume while no client reaches the service, and the earlier data is kept.
+    /// Nothing changes until all data is on the node and verified. The volume does not have to exist, and its host may
+    /// be lost. A dump is loaded into an empty volume while clients cannot reach the service, and the previous data is
+    /// kept.
     Restore(VolumeRestoreArgs),
-    /// Rehearse the restore of a volume, in a scratch volume that is then removed
+    /// Test a backup by restoring it to a temporary volume
     ///
-    /// A dump is loaded by a task without a network, other volumes, paths of the host or sidecars. No task stops.
+    /// The temporary volume is removed afterwards, and no task stops. A dump is loaded by a task that has no network,
+    /// other volumes, host paths or sidecars.
     Verify(VolumeVerifyArgs),
     /// Move a volume and its tasks to another node
     ///
-    /// The tasks stop only for the last changes. Volumes that a task uses together move together. The old data stays.
+    /// The tasks stop only while the last changes are copied. Volumes that the same task uses move together. The old
+    /// copy is kept.
     Move(VolumeMoveArgs),
 }
 
@@ -39,13 +43,15 @@ pub(crate) struct VolumeBackupArgs {
     /// File on this computer, or a prefix in a bucket that the manager can write to
     #[arg(value_name = "FILE|s3://BUCKET/PREFIX")]
     pub(crate) location: Location,
-    /// Store the output of this shell command, run in a task of the volume, instead of the files; or postgres or mariadb
+    /// Back up a dump instead of files: postgres, mariadb or a shell command
+    ///
+    /// The command runs in a task that uses the volume, and its output is stored.
     #[arg(long, value_name = "COMMAND")]
     pub(crate) dump: Option<String>,
-    /// Shell command that reads the dump; the backup carries it for its restore
+    /// Shell command that loads the dump; saved in the backup for restores
     #[arg(long, value_name = "COMMAND", requires = "dump", value_parser = command)]
     pub(crate) load: Option<String>,
-    /// Do not ask before the tasks of a volume stop that is marked with a dump
+    /// Do not ask before stopping tasks to copy a volume set up for dumps
     #[arg(short, long)]
     pub(crate) yes: bool,
     #[command(flatten)]
@@ -57,20 +63,30 @@ pub(crate) struct VolumeBackupArgs {
 pub(crate) struct SavedVolume {
     /// Name of the volume
     pub(crate) volume: String,
-    /// Backup or tar archive on this computer, - for standard input, or a backup in a bucket; a prefix means the newest
-    /// [default: where the cluster has its backups]
+    /// Backup or tar archive to read [default: the cluster's backup destination]
+    ///
+    /// Specify a file on this computer, - for standard input, or a backup in a bucket. A prefix selects its newest
+    /// backup.
     #[arg(value_name = "FILE|s3://BUCKET/PREFIX")]
     pub(crate) location: Option<Location>,
-    /// Take the backup in this set, such as 20261226T031500Z; `cluster backups ls` lists the sets
+    /// Use the backup from this backup set, such as 20261226T031500Z
+    ///
+    /// `cluster backups ls` lists the backup sets.
     #[arg(long, value_name = "SET", help_heading = "The backup")]
     pub(crate) set: Option<String>,
-    /// Load a dump with this shell command, or with postgres or mariadb [default: that of the backup, or of the volume]
+    /// How to load a dump: postgres, mariadb or a shell command
+    ///
+    /// The default is the command saved in the backup, or the volume's backup setting.
     #[arg(long, value_name = "COMMAND", value_parser = command, help_heading = "The backup")]
     pub(crate) load_with: Option<String>,
-    /// With postgres or mariadb: leave out indexes, views, grants and other objects that fail, but never rows
+    /// With postgres or mariadb: skip objects that fail to load
+    ///
+    /// This applies to indexes, views, grants and other objects. Rows are never skipped.
     #[arg(long, help_heading = "The backup")]
     pub(crate) skip_failed: bool,
-    /// Accept a dump whose load leaves next to nothing in the volume, or files without the data of the image's VOLUME
+    /// Accept a restore that leaves the volume almost empty
+    ///
+    /// This also accepts a file backup without the data of the image's VOLUME.
     #[arg(long, help_heading = "The backup")]
     pub(crate) allow_empty: bool,
     /// File that contains the backup key, for a backup of another cluster
@@ -83,7 +99,9 @@ pub(crate) struct SavedVolume {
 pub(crate) struct VolumeVerifyArgs {
     #[command(flatten)]
     pub(crate) saved: SavedVolume,
-    /// Node for the scratch volume [default: the one with the fewest tasks that can run the volume's services]
+    /// Node for the temporary volume
+    ///
+    /// The default is the node with the fewest tasks that can run the volume's services.
     #[arg(long, value_name = "NODE")]
     pub(crate) node: Option<String>,
     /// Do not show progress
@@ -96,10 +114,14 @@ pub(crate) struct VolumeVerifyArgs {
 pub(crate) struct VolumeRestoreArgs {
     #[command(flatten)]
     pub(crate) saved: SavedVolume,
-    /// Node that gets the data [default: the node of the volume; if that is down or gone, one that can run its services]
+    /// Node to restore the volume to [default: the volume's node]
+    ///
+    /// If the volume's node is down or removed, the default is a node that can run the volume's services.
     #[arg(long, value_name = "NODE")]
     pub(crate) node: Option<String>,
-    /// Pass a dump to this shell command in the running task, on top of its present data, while clients reach it
+    /// Pipe a dump to this shell command in the running task
+    ///
+    /// The dump is loaded on top of the existing data, while clients can still reach the task.
     #[arg(long, value_name = "COMMAND", conflicts_with_all = ["node", "load_with", "skip_failed", "allow_empty"])]
     pub(crate) load: Option<String>,
     /// Replace existing data without asking
@@ -114,7 +136,7 @@ pub(crate) struct VolumeRestoreArgs {
 pub(crate) struct VolumeMoveArgs {
     /// Name of the volume
     pub(crate) volume: String,
-    /// The node that gets it
+    /// Node to move the volume to
     pub(crate) node: String,
     /// Replace an unused copy of the volume on that node without asking
     #[arg(short, long)]
@@ -126,13 +148,15 @@ pub(crate) struct VolumeMoveArgs {
 /// Flags of commands that stop the tasks of a volume for a while.
 #[derive(Debug, Args)]
 pub(crate) struct StopFlags {
-    /// Give up, and start the tasks again, if they would have to wait for longer
+    /// Cancel, and restart the tasks, if they are stopped longer than this
     #[arg(long, value_name = "DURATION", default_value = "1h", value_parser = duration, help_heading = "Stopping the tasks")]
     pub(crate) max_stop: Duration,
-    /// How long jobs, steps and `run` commands on the volume may take to finish; they are then stopped, and fail
+    /// How long to wait for jobs, steps and `run` commands using the volume
+    ///
+    /// After this time, they are stopped and fail.
     #[arg(long, value_name = "DURATION", default_value = "30m", value_parser = duration, help_heading = "Stopping the tasks")]
     max_wait: Duration,
-    /// Exit when the data is complete, instead of waiting until the tasks run again
+    /// Exit when the data is transferred, before the tasks are running again
     #[arg(long, help_heading = "Stopping the tasks")]
     pub(crate) no_wait: bool,
     /// Do not show progress

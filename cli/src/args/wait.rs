@@ -15,8 +15,10 @@ pub(crate) struct WaitFlags {
     /// Do not show progress
     #[arg(short, long)]
     pub(crate) quiet: bool,
-    /// Maximum time to wait; after it, the exit code is 1 and the change continues [default: as
-    /// long as there is progress, and 10s for a node that can run the tasks]
+    /// Maximum time to wait for the change
+    ///
+    /// After the timeout, the exit code is 1 and the change continues. By default, the command waits as long as there
+    /// is progress, and up to 10s for a node that can run the tasks.
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     pub(crate) wait_timeout: Option<Duration>,
 }
