@@ -126,7 +126,7 @@ pub(crate) async fn restore(file: &str, client: &Client) -> Result<()> {
         }
     }
     let count = counted(sent.blobs.len(), "blob");
-    print(&format!("Sent {count} of images from {shown}.\n"))?;
+    print(&format!("Sent {count} of image data from {shown}.\n"))?;
     Ok(())
 }
 
@@ -142,7 +142,8 @@ pub(crate) fn saved(file: &str) -> Vec<String> {
 /// All that are left have failed.
 pub(crate) async fn wait_for_return(client: &Client) -> Result<()> {
     let list = async || call(client.images().list_images(v1::ListImagesRequest {})).await;
-    let _wait = Wait::open("the images, which also return if you interrupt this command");
+    let _wait =
+        Wait::open("the restore of the images, which continues if you interrupt this command");
     loop {
         let pending = repeat(&list).await?.returning;
         if pending.is_empty() {
@@ -151,8 +152,8 @@ pub(crate) async fn wait_for_return(client: &Client) -> Result<()> {
         let errors = pending.iter().map(|(name, why)| format!("{name}: {why}"));
         ensure!(
             pending.values().any(String::is_empty),
-            "the cluster is restored, but not all images; the leader keeps trying, and the tasks wait unless you \
-             push or deploy them again: {}",
+            "the cluster is restored, but some images are missing; their tasks wait until the leader's next attempt \
+             succeeds, or until you push or deploy the images again: {}",
             errors.collect::<Vec<_>>().join("; ")
         );
         tokio::time::sleep(POLL).await;

@@ -46,11 +46,11 @@ pub(crate) async fn rotate(client: &Client) -> Result<()> {
     let _wait = Wait::at_most(USE_DEADLINE, "the change of the backup key");
     let used = call_within(USE_DEADLINE, client.backups().use_backup_key(key)).await;
     used.context(
-        "the cluster has not confirmed the printed key, which also opens all earlier backups",
+        "the cluster did not confirm the new key; keep the printed key, which also decrypts all earlier backups",
     )?;
     crate::message::lines(
-        "Replaced the backup key. Keep the new one outside the cluster: it opens all backups, earlier ones too.\n\
-         The old key still opens the earlier backups, with the secrets and the root key in them.",
+        "Replaced the backup key. Keep the new key outside the cluster: it decrypts all backups, including earlier \
+         ones.\nThe old key still decrypts the earlier backups, including the secrets and the root key in them.",
     );
     Ok(())
 }
@@ -75,14 +75,13 @@ pub(crate) async fn tell_once(client: &Client) {
     match call(client.backups().show_backup_key(request)).await {
         Ok(answer) if answer.key.is_empty() => {}
         Ok(answer) => crate::message::lines(&format!(
-            "\nThis key opens all backups of this cluster:\n\n    {}\n\nKeep it outside the cluster: \
-             a new host cannot restore a backup without it.\n`swarmlet cluster backup-key` shows it \
-             again.",
+            "\nThis key decrypts all backups of this cluster:\n\n    {}\n\nKeep it outside the cluster: a new host \
+             cannot restore a backup without it.\nTo show it again, run `swarmlet cluster backup-key`.",
             answer.key
         )),
         Err(error) => eprintln!(
-            "WARNING: cannot tell whether you have the backup key ({error}): run `swarmlet cluster \
-             backup-key` and keep the key outside the cluster"
+            "WARNING: cannot check whether you have seen the backup key ({error}): keep the key outside the cluster; \
+             to print it, run `swarmlet cluster backup-key`"
         ),
     }
 }

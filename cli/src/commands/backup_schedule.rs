@@ -70,33 +70,33 @@ pub(crate) async fn configure(args: &ClusterUpdateArgs, client: &Client) -> Resu
     // An unset variable in a script must not end the backups.
     if args.backup_to.as_deref() == Some("") {
         bail!(
-            "--backup-to is empty: give s3://BUCKET/PREFIX or a directory, or none to end scheduled backups"
+            "--backup-to is empty: pass s3://BUCKET/PREFIX or a directory; to turn scheduled backups off, pass none"
         );
     }
     let answer = call(client.backup_schedules().configure_backups(request)).await?;
     let Some(schedule) = answer.schedule else {
-        eprintln!("Scheduled backups are off. Existing backups stay.");
+        eprintln!("Scheduled backups are off. Existing backups are kept.");
         return Ok(());
     };
     let schedule: BackupSchedule = read(schedule)?;
     eprintln!(
         "The leader backs up the cluster and {} to {} every {}, and keeps {}.",
-        counted(answer.marked.len(), "marked volume"),
+        counted(answer.marked.len(), "volume"),
         schedule.destination,
         shown_duration(schedule.interval),
-        counted(schedule.keep as usize, "set"),
+        counted(schedule.keep as usize, "backup set"),
     );
     if let Some(at) = &schedule.at {
         eprintln!("Backups begin at {} ({}).", at.time, at.timezone);
     }
     if schedule.verifies {
-        eprintln!("The restore of each new backup of a volume is rehearsed.");
+        eprintln!("Each new volume backup is verified with a test restore.");
     }
     warn_of_unmarked(&answer.unmarked, &answer.advice);
     if !schedule.destination.is_bucket() {
         eprintln!(
-            "WARNING: the directory is on the manager that leads at the time. Mount the same network file system there on \
-             every manager, or the backups are lost with that host."
+            "WARNING: backups are written to this directory on the current leader. Mount the same network file system \
+             there on every manager, or the backups are lost with that host."
         );
     }
     backup_key::tell_once(client).await;
@@ -115,13 +115,14 @@ pub(crate) async fn configure(args: &ClusterUpdateArgs, client: &Client) -> Resu
 fn warn_of_unmarked(names: &[String], advice: &str) {
     let advice = match advice {
         "" => {
-            "add `x-backup: true` to a volume in its Compose file, or the label swarmlet.backup.VOLUME=files to its service"
+            "add `x-backup: true` to the volume in the Compose file, or add the label swarmlet.backup.VOLUME=files to \
+             its service"
         }
         advice => advice,
     };
     if !names.is_empty() {
         eprintln!(
-            "WARNING: these volumes are not backed up: {}. To change that: {advice}.",
+            "WARNING: these volumes are not backed up: {}. To back them up: {advice}.",
             names.join(", ")
         );
     }
@@ -177,7 +178,7 @@ async fn wait(client: &Client, wanted: Timestamp) -> Result<()> {
             ))?;
             if let Some(set) = lost {
                 eprintln!(
-                    "WARNING: {} has lost set {set}, or a part of it: see `swarmlet doctor`.",
+                    "WARNING: {} has lost backup set {set}, or part of it: for details, run `swarmlet doctor`",
                     schedule.destination
                 );
             }

@@ -204,8 +204,8 @@ pub(crate) async fn info(args: &InfoArgs, client: &Client) -> Result<()> {
     // The command still succeeds: scripts use it to see whether the daemon runs.
     if info.has_leader == Some(false) && args.format == OutputFormat::Table {
         eprintln!(
-            "WARNING: this node finds no leader, or the managers refuse it, so it gets no changes. \
-             `swarmlet doctor` has the details."
+            "WARNING: this node receives no changes, because it cannot find a leader or the managers reject it: for \
+             details, run `swarmlet doctor`"
         );
     }
     Ok(())

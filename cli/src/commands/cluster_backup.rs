@@ -65,7 +65,7 @@ pub(crate) async fn backup(args: &ClusterBackupArgs, client: &Client) -> Result<
     if args.with_images && !answer.has_images {
         ensure!(
             !args.location.is_bucket(),
-            "this manager cannot write images to a bucket: upgrade it, or name a file"
+            "this manager cannot write images to a bucket: upgrade it, or specify a file"
         );
         backup_images::save(place, client).await?;
     }
@@ -76,7 +76,7 @@ pub(crate) async fn backup(args: &ClusterBackupArgs, client: &Client) -> Result<
 fn write(path: &Path, bytes: &[u8]) -> Result<()> {
     // A rename would replace a device or a pipe.
     let is_other = fs::metadata(path).is_ok_and(|found| !found.is_file());
-    ensure!(!is_other, "it is not a regular file: name a file");
+    ensure!(!is_other, "it is not a regular file: specify a file");
     // A link stays, and the file that it names is replaced.
     let path = fs::canonicalize(path).or_else(|_| std::path::absolute(path))?;
     let partial = path.with_file_name(format!(".swarmlet-{}.partial", std::process::id()));
@@ -133,7 +133,7 @@ fn read(path: &str) -> Result<Vec<u8>> {
         .read_to_end(&mut bytes)?;
     ensure!(
         bytes.len() < limit,
-        "it is too large for a backup of a cluster: for a volume, use `swarmlet volume restore`"
+        "it is too large to be a cluster backup: to restore a volume, use `swarmlet volume restore`"
     );
     Ok(bytes)
 }
@@ -184,8 +184,8 @@ pub(crate) async fn restore(
             print(&format!("The cluster already matches {backup}.\n{images}"))?;
         }
         None => print(&format!(
-            "Restored {backup}:\n{}`swarmlet service ls` shows the progress of the services. The replaced \
-             state is in {} on the manager; restore that file to undo this.\n",
+            "Restored {backup}:\n{}The previous state is saved in {} on the manager; to undo the restore, restore \
+             that file.\nTo see the progress of the services, run `swarmlet service ls`.\n",
             listed(&answer),
             answer.replaced
         ))?,
@@ -218,10 +218,10 @@ fn listed(answer: &v1::RestoreClusterResponse) -> String {
 fn ask(plan: &v1::RestoreClusterResponse) -> Result<()> {
     let rest = match plan.is_new_host {
         true => {
-            "This host becomes the only manager. Continue only if the old managers are gone for good."
+            "This host becomes the only manager. Continue only if the old managers are permanently lost."
         }
         false => {
-            "Nodes, managers, join tokens, the cluster's settings and the data of volumes stay."
+            "Nodes, managers, join tokens, the cluster's settings and the data of volumes are not changed."
         }
     };
     let (backup, changes) = (origin(plan), listed(plan));
@@ -233,14 +233,14 @@ fn ask(plan: &v1::RestoreClusterResponse) -> Result<()> {
 /// Waits until the leader has dealt with each volume of the backup set. It also waits for those of an earlier command.
 async fn wait_for_volumes(mut awaited: Vec<String>, client: &Client) -> Result<()> {
     let list = async || call(client.backups().list_returning(v1::ListReturningRequest {})).await;
-    let _wait = Wait::open("the data of the volumes");
+    let _wait = Wait::open("the volumes to be restored");
     let (mut is_first, mut doubted) = (true, Vec::new());
     loop {
         let pending = repeat(&list).await?.volumes;
         if std::mem::take(&mut is_first) && !pending.is_empty() {
             awaited = pending.keys().cloned().collect();
             eprintln!(
-                "Waiting for the data of {}. The cluster continues if you interrupt this command.",
+                "Waiting for the restore of {}. The restore continues if you interrupt this command.",
                 awaited.join(", ")
             );
         }
@@ -258,8 +258,8 @@ async fn wait_for_volumes(mut awaited: Vec<String>, client: &Client) -> Result<(
         if pending.is_empty() {
             ensure!(
                 doubted.is_empty(),
-                "the cluster is restored, but the tasks of these volumes wait until you choose a copy: {}; \
-                 `swarmlet doctor` has the commands",
+                "the cluster is restored, but the tasks of these volumes wait until you choose a copy: {}; to see the \
+                 choices, run `swarmlet doctor`",
                 doubted.join(", ")
             );
             return Ok(());
@@ -269,7 +269,7 @@ async fn wait_for_volumes(mut awaited: Vec<String>, client: &Client) -> Result<(
                 .iter()
                 .map(|(name, why)| format!("volume {name}: {why}"));
             bail!(
-                "the cluster is restored, but not all data; the leader keeps trying, and the tasks wait: {}",
+                "the cluster is restored, but some volumes are not; their tasks wait while the leader retries: {}",
                 errors.collect::<Vec<_>>().join("; ")
             );
         }

@@ -139,7 +139,8 @@ pub(super) async fn remove(name: &str, node: &str, client: &Client) -> Result<()
         }
     }
     bail!(
-        "{node} has not removed volume {name} within {} s, and will do so when it can: see `swarmlet volume ls --copies`",
+        "{node} did not remove volume {name} within {} s, and will remove it later: to check, run `swarmlet volume ls \
+         --copies`",
         REMOVAL_DEADLINE.as_secs()
     )
 }
@@ -168,7 +169,8 @@ pub(super) async fn require_external(
     match call(client.control().require_volumes(request)).await {
         Ok(_) => {}
         Err(ClientError::Unsupported(_)) => eprintln!(
-            "warning: the cluster is too old to find external volumes: a task may start with an empty one"
+            "warning: the cluster's version is too old to locate external volumes, so a task may start with an empty \
+             volume"
         ),
         Err(error) => return Err(error.into()),
     }
@@ -228,8 +230,9 @@ fn unnamed_data(task: &Task, node: &Node) -> Vec<String> {
     let lost = inner_volumes::unnamed_paths(task, node).into_iter().map(|path| {
         let path = printable(path);
         format!(
-            "WARNING: task {name} has {path} in no named volume, so a task on another node starts without that data: save \
-             it with `swarmlet cp {}:{path} DIRECTORY` while the container exists, and mount a named volume there",
+            "WARNING: task {name} keeps {path} outside a named volume, so a task on another node starts without that \
+             data: mount a named volume there; to save the data while the container exists, run `swarmlet cp \
+             {}:{path} DIRECTORY`",
             task.id
         )
     });
@@ -249,7 +252,7 @@ fn warnings(state: &State, node: &Node, rest: Rest) -> Vec<String> {
     let held = volumes::held_by(state, node).map(|volume| {
         let name = &volume.name;
         let advice = match rest {
-            _ if volume.is_per_node => "it stays in the engine of that host".to_owned(),
+            _ if volume.is_per_node => "it remains in Docker on that host".to_owned(),
             Rest::OtherNodes => format!(
                 "its tasks cannot run without that node; to move it, run `swarmlet volume move {name} NODE`"
             ),

@@ -238,7 +238,7 @@ async fn confirm_drain(node: &Node, client: &Client) -> Result<()> {
     tasks.retain(|task| task.is_member() && task.is_live() && has_data(task));
     let names: Vec<String> = tasks.iter().map(Task::name).collect();
     let what = format!(
-        "A drain moves no volume, so these tasks may lose data or find no other node: {}.",
+        "Draining does not move volumes, so these tasks may lose data or be unable to start on another node: {}.",
         names.join(", ")
     );
     ensure!(

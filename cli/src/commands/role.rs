@@ -52,8 +52,8 @@ pub(crate) async fn warn_of_two(client: &Client) {
         .filter(|(node, _)| node.spec.role == Role::Manager);
     if managers.count() == 2 {
         eprintln!(
-            "WARNING: the swarm now has two managers. If either fails, the swarm accepts no \
-             changes. Add a third manager."
+            "WARNING: the cluster now has two managers. If either fails, the cluster accepts no changes. Add a third \
+             manager."
         );
     }
 }

@@ -132,8 +132,8 @@ async fn give_up(name: &str, client: &Client) -> Result<()> {
     }
     if !holders.is_empty() {
         eprintln!(
-            "The old data is still on {holders}: `swarmlet volume use {name} NODE` uses it again, and `swarmlet volume \
-             rm --node NODE {name}` deletes it."
+            "The old data is still on {holders}. To use it again, run `swarmlet volume use {name} NODE`. To delete \
+             it, run `swarmlet volume rm --node NODE {name}`."
         );
         let latest = records
             .iter()

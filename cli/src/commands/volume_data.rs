@@ -55,8 +55,9 @@ pub(super) async fn run(command: VolumeDataCommand, client: &Client) -> Result<(
                 done = volume_restore::restore(args, client) => done,
                 Ok(()) = tokio::signal::ctrl_c() => {
                     eprintln!("{}", match args.load {
-                        Some(_) => "A load that has begun continues: see `swarmlet volume ls`.",
-                        None => "The restore was interrupted. Unless its data was complete, the volume is unchanged.",
+                        Some(_) => "If loading the dump has started, it continues: to check, run `swarmlet volume ls`",
+                        None => "The restore was interrupted. The volume is unchanged, unless all data had \
+                                 already been transferred.",
                     });
                     std::process::exit(130);
                 }
@@ -76,7 +77,7 @@ pub(super) async fn run(command: VolumeDataCommand, client: &Client) -> Result<(
             let done = tokio::select! {
                 done = relocate(args, client) => done,
                 Ok(()) = tokio::signal::ctrl_c() => {
-                    eprintln!("A move that has begun continues: `swarmlet volume ls` shows where the volume is.");
+                    eprintln!("If the move has started, it continues: to see its result, run `swarmlet volume ls`");
                     // A question may be waiting for standard input, which would block the end of the program.
                     std::process::exit(130);
                 }
@@ -157,7 +158,8 @@ async fn offer_dump(args: &VolumeBackupArgs, client: &Client) -> Result<()> {
         flags = format!("{flags} --load {}", volume_restore::quoted(load));
     }
     eprintln!(
-        "WARNING: volume {name} is marked with a dump, but this command copies its files. To stop no task, add {flags}"
+        "WARNING: the backup setting of volume {name} is a dump, but this command copies its files: to keep its tasks \
+         running, add {flags}"
     );
     let services = BTreeSet::from_iter(tasks.iter().map(|task| task.service_name.as_str()));
     let question = format!(
@@ -208,12 +210,12 @@ pub(super) async fn follow(
     quiet: bool,
 ) -> Result<Ended> {
     let mut set = None;
-    let wait = Wait::open("the data of the volume");
+    let wait = Wait::open("the volume operation to finish");
     loop {
         let part = input.part().await.map_err(|error| match bulk::is_broken(&error) {
             true => anyhow!(
-                "the connection to the manager broke, so the result is unknown. Stopped tasks start again: see \
-                 `swarmlet volume ls`"
+                "the connection to the manager was lost, so the result is unknown, but stopped tasks start again: to \
+                 check, run `swarmlet volume ls`"
             ),
             false => error.into(),
         });
@@ -221,7 +223,9 @@ pub(super) async fn follow(
             (Part::Message(bytes), _) => match v1::VolumeProgress::decode(bytes)?.kind {
                 Some(Kind::Note(note)) if !quiet => {
                     eprintln!("{note}");
-                    wait.is_for(format!("the data of the volume; last step: {note}"));
+                    wait.is_for(format!(
+                        "the volume operation to finish; current step: {note}"
+                    ));
                 }
                 Some(Kind::Question(question)) => return Ok(Ended::Question(question, set)),
                 Some(Kind::Choices(choices)) => return Ok(Ended::Choices(choices.sets)),
@@ -274,7 +278,7 @@ impl NewFile {
         let is_other = fs::metadata(name).await.is_ok_and(|it| !it.is_file());
         ensure!(
             !is_other && name != "-" && !name.ends_with('/'),
-            "it is not a regular file: name a file"
+            "it is not a regular file: specify a file"
         );
         // A link stays, and the file that it names is replaced.
         let path = fs::canonicalize(name).await;
@@ -306,7 +310,7 @@ impl NewFile {
             fs::rename(&self.path, &kept).await?;
             let kept = kept.display();
             warning = Some(format!(
-                "the earlier file has more than twice the size, and is kept as {kept}"
+                "the previous file is more than twice as large, so it is kept as {kept}"
             ));
         }
         durable::publish(&self.partial, &self.path)?;

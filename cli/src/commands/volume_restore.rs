@@ -41,7 +41,7 @@ fn request(saved: &SavedVolume) -> Result<v1::RestoreVolumeRequest> {
     let location = saved.location.as_ref().map_or(Some(String::new()), bucket);
     ensure!(
         location.is_some() || saved.set.is_none(),
-        "--set works with a bucket, or without a path: in a directory, name the file SET/volumes/NAME.backup"
+        "--set cannot be combined with a local path: remove --set, and specify the file SET/volumes/NAME.backup"
     );
     let key = saved.key_file.as_ref().map(|path| {
         let key = crate::small_file::text(path);
@@ -81,7 +81,7 @@ async fn converse(
                     eprintln!("{line}");
                 }
                 bail!(
-                    "several backups could be meant, so nothing has changed: run one of the commands above"
+                    "several backups match, so nothing has changed: run one of the commands above"
                 );
             }
             Ended::Choices(sets) => {
@@ -188,7 +188,7 @@ pub(super) fn quoted(word: &str) -> String {
 }
 
 fn choose(sets: BTreeMap<String, String>) -> Result<String> {
-    eprintln!("Several backups could be meant:");
+    eprintln!("Several backups match:");
     for (what, number) in sets.values().zip(1..) {
         eprintln!("  {number}: {what}");
     }
@@ -214,8 +214,8 @@ async fn open(path: &str) -> Result<(Source, bool)> {
     let found = file.metadata().await?;
     ensure!(
         !found.is_dir(),
-        "it is a directory: if it has backups, name a file SET/volumes/NAME.backup. Only if it has the volume's own \
-         files, pack them with `tar -C {path} -cf FILE .`"
+        "it is a directory: if it contains backups, specify a file SET/volumes/NAME.backup; only if it contains the \
+         volume's own files, pack them with `tar -C {path} -cf FILE .`"
     );
     Ok((Box::pin(file), found.is_file()))
 }

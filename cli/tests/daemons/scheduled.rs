@@ -292,7 +292,7 @@ fn an_emptied_bucket_gets_the_new_set_and_the_loss_stays_a_finding() {
             .page(0, "/metrics")
             .contains("\nswarmlet_backup_missing 1")
     );
-    assert!(run().contains("has lost set"));
+    assert!(run().contains("has lost backup set"));
     assert_eq!(sets(&cluster, 0, ""), ["complete"]);
     assert!(doctor().contains("--backup-accept-loss"), "{}", doctor());
     cluster.ok(0, &words("cluster update --backup-accept-loss"));
@@ -348,6 +348,6 @@ fn as_root_a_directory_whose_mount_is_gone_gets_nothing() {
 
     drop(mount);
     cluster.ok(0, &words("cluster update --backup-accept-unmounted"));
-    assert!(cluster.ok(0, &run).stderr.contains("has lost set"));
+    assert!(cluster.ok(0, &run).stderr.contains("has lost backup set"));
     assert_eq!(sets(&cluster, 0, ""), ["complete"]);
 }

@@ -204,7 +204,9 @@ async fn receive(output: &mut Streaming<v1::ExecOutput>) -> Result<Output> {
     match message.and_then(|message| message.kind) {
         Some(Output::Failure(reason)) => bail!(ClientError::Refused(reason)),
         Some(kind) => Ok(kind),
-        None => bail!(ClientError::Broken("it ended before the copy".to_owned())),
+        None => bail!(ClientError::Broken(
+            "it closed before the copy was complete".to_owned()
+        )),
     }
 }
 

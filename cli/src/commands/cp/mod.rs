@@ -107,16 +107,17 @@ async fn download(mut connection: Connection, source: &str, args: &CpArgs) -> Re
 /// Follows a link, so that the copy replaces its target.
 fn local_destination(given: &str) -> Result<(String, Found)> {
     let is_link = Path::new(given).is_symlink();
-    let (path, metadata) = match fs::canonicalize(given)
-        .and_then(|path| Ok((path.clone(), path.metadata()?)))
-    {
-        Ok(found) => found,
-        Err(error) if error.kind() != ErrorKind::NotFound => {
-            return Err(error).with_context(|| format!("cannot use {given}"));
-        }
-        Err(_) if is_link => bail!("{given} is a link to nothing: remove it, or name its target"),
-        Err(_) => return Ok((given.to_owned(), Found::Nothing)),
-    };
+    let (path, metadata) =
+        match fs::canonicalize(given).and_then(|path| Ok((path.clone(), path.metadata()?))) {
+            Ok(found) => found,
+            Err(error) if error.kind() != ErrorKind::NotFound => {
+                return Err(error).with_context(|| format!("cannot use {given}"));
+            }
+            Err(_) if is_link => {
+                bail!("{given} is a broken symbolic link: remove it, or specify its target")
+            }
+            Err(_) => return Ok((given.to_owned(), Found::Nothing)),
+        };
     let found = match (metadata.is_dir(), metadata.is_file()) {
         (true, _) => Found::Directory,
         (_, true) => Found::File,
@@ -135,7 +136,7 @@ async fn upload(connection: &mut Connection, destination: &str, args: &CpArgs) -
     if source == "-" {
         ensure!(
             existing == Found::Directory,
-            "{destination} is not a directory: a tar archive is unpacked into one"
+            "{destination} is not a directory: specify a directory to unpack the tar archive into"
         );
         // Without a buffer, because the program that writes the archive may be slow.
         let pass = |mut archive| Ok(io::copy(&mut io::stdin().lock(), &mut archive).map(drop)?);

@@ -55,7 +55,7 @@ impl<W: Write> Packer<W> {
                 .append_link(&mut header, name, path.read_link()?)?;
         } else if !metadata.is_file() {
             eprintln!(
-                "WARNING: {} is left out: it is a socket, a FIFO or a device",
+                "WARNING: {} is skipped: it is a socket, a FIFO or a device",
                 path.display()
             );
         } else if let Some(first) = self.first_names.get(&inode) {

@@ -97,7 +97,7 @@ pub(super) fn plan(source: &str, found: Found, destination: &str, existing: Foun
             )
         }
         (Found::File, _) if destination.ends_with('/') || destination.ends_with("/.") => {
-            bail!("the directory {destination} does not exist: create it, or name a file")
+            bail!("the directory {destination} does not exist: create it, or specify a file")
         }
         _ => {}
     }

@@ -61,7 +61,7 @@ impl Stage {
                 EntryType::Fifo | EntryType::Char | EntryType::Block
             ) {
                 eprintln!(
-                    "WARNING: {} is left out: it is a FIFO or a device",
+                    "WARNING: {} is skipped: it is a FIFO or a device",
                     name.display()
                 );
                 continue;
@@ -84,10 +84,7 @@ impl Stage {
         }
         // An archive ends with two empty blocks, of which the library reads one. It also accepts a stream without them.
         let rest = io::copy(&mut archive.into_inner(), &mut io::sink())?;
-        ensure!(
-            rest >= 512,
-            "the engine has sent an incomplete archive: try again"
-        );
+        ensure!(rest >= 512, "Docker sent an incomplete archive: try again");
         Ok(())
     }
 

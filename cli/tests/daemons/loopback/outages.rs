@@ -50,7 +50,7 @@ fn check_info(remaining: usize, lost: usize) {
                 let is_shown = json.stdout.contains(&format!("\"HasLeader\":{has_leader}"))
                     && table.code == Some(0)
                     && table.stdout.trim_end().ends_with(cell)
-                    && table.stderr.contains("finds no leader") != has_leader;
+                    && table.stderr.contains("cannot find a leader") != has_leader;
                 is_shown.then_some(()).ok_or(format!("{json:?} {table:?}"))
             });
         }

@@ -53,7 +53,7 @@ fn marked_volumes_are_backed_up_and_a_failed_dump_removes_no_set() {
     ];
     let said = host.swarmlet(&update).unwrap().stderr;
     assert!(
-        said.contains("2 marked volumes") && said.contains("not backed up: shop_cache."),
+        said.contains("and 2 volumes") && said.contains("not backed up: shop_cache."),
         "{said}"
     );
     ok("cluster backups run");

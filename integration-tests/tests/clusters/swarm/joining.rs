@@ -147,7 +147,7 @@ fn a_swarm_is_joined_by_name() {
     assert!(
         joined
             .stderr
-            .contains("WARNING: the swarm now has two managers"),
+            .contains("WARNING: the cluster now has two managers"),
         "{joined:?}"
     );
     assert_eq!(
