@@ -89,8 +89,11 @@ impl Failed {
         });
         let service = Some(&failure.service).filter(|name| !name.is_empty());
         let advice = service.map(|name| match failure.task {
-            Some(_) => format!("`swarmlet service ps {name}` shows its tasks, and `swarmlet service logs {name}` their output."),
-            None => format!("`swarmlet service ps {name}` shows its tasks."),
+            Some(_) => format!(
+                "To see its tasks, run `swarmlet service ps {name}`; to see their output, run \
+                 `swarmlet service logs {name}`"
+            ),
+            None => format!("To see its tasks, run `swarmlet service ps {name}`"),
         });
         Self {
             reason: failure.reason.clone(),
@@ -277,7 +280,7 @@ impl Waiting<'_> {
                 let timeout = shown_duration(timeout.unwrap_or_default());
                 bail!(Failed {
                     reason: format!("not complete within {timeout}: {}", display.standing()),
-                    advice: vec![format!("The change continues: `swarmlet {}` shows its progress.", self.check)],
+                    advice: vec![format!("The change continues: to see its progress, run `swarmlet {}`", self.check)],
                 });
             }
             signal = tokio::signal::ctrl_c() => {

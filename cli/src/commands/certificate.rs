@@ -57,7 +57,7 @@ pub(super) async fn follow(report: &Report, flags: &WaitFlags, client: &Client) 
         }
         if row.valid && !flags.quiet {
             eprintln!(
-                "Service  {}  answers at {}",
+                "Service  {}  responds at {}",
                 spec.name,
                 urls(&spec.ports, &row.name)
             );

@@ -326,7 +326,7 @@ async fn services(
                 existing.insert(name, service);
             }
             (true, false) => bail!(
-                "service {name} exists and belongs to no stack {}: rename one of them",
+                "service {name} already exists and is not part of stack {}: rename one of them",
                 stack.name
             ),
             (false, true) => unused.push(service),

@@ -29,7 +29,7 @@ pub(super) fn pin(stack: &mut Stack) -> Result<()> {
         })?;
         for path in packed.left_out {
             let path = path.display();
-            eprintln!("warning: {path} is left out: it is neither a file nor a directory");
+            eprintln!("warning: {path} is skipped: it is neither a file nor a directory");
         }
         stack.pin(index, blobs::digest_of(&stream), stream.len() as u64);
     }

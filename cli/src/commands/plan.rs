@@ -49,7 +49,7 @@ pub(super) async fn show_stack(
     };
     ensure!(
         request.changes.len() == 1 || request.encoded_len() <= REQUEST_LIMIT_BYTES,
-        "the changes have {} KiB, but --dry-run takes at most {} KiB: split them, or apply them without a plan",
+        "the changes are {} KiB, but --dry-run accepts at most {} KiB: split them, or apply them without --dry-run",
         request.encoded_len().div_ceil(1024),
         REQUEST_LIMIT_BYTES >> 10
     );
@@ -65,7 +65,7 @@ pub(super) async fn show_stack(
 pub(super) fn report(plan: v1::PlanResponse, flags: &DryRunFlags) -> Result<ExitCode> {
     warn(&plan.warnings);
     if let Some(number) = plan.restores {
-        eprintln!("The stack would return to deployment {number}.");
+        eprintln!("The stack would roll back to deployment {number}.");
     }
     if plan.steps.is_empty() {
         eprintln!("Nothing would change.");

@@ -70,7 +70,7 @@ pub(super) async fn stack(
             .is_some_and(|(one, _)| one.failure.is_some() || one.restores.is_some());
         if has_failed || !releases.any(|it| it.phase == ReleasePhase::Promoted) {
             bail!(
-                "stack {stack} has no open canary or blue-green update: see `swarmlet stack history {stack}`"
+                "stack {stack} has no canary or blue-green update in progress: see `swarmlet stack history {stack}`"
             );
         }
         eprintln!("Nothing to promote: the last update of stack {stack} was already promoted.");

@@ -92,7 +92,7 @@ impl Display {
         let mut reports = self.last.iter();
         match reports.find(|report| report.verdict != Verdict::Converged) {
             Some(report) => lines::standing(self.layout, report),
-            None => "the managers have not given their verdict yet".to_owned(),
+            None => "the managers have not reported a result yet".to_owned(),
         }
     }
 

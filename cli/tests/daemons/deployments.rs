@@ -165,7 +165,7 @@ fn a_failed_migration_runs_again_and_a_rollback_does_not_run_it() {
     fs::remove_file(&fixed).unwrap();
     assert_has(
         &shop.stack(1, "deploy").stderr,
-        &["`swarmlet stack rollback shop` returns to deployment 3."],
+        &["To roll back to deployment 3, run `swarmlet stack rollback shop`"],
     );
     assert_eq!(version(), "1\n");
     shop.stack(0, "rollback");

@@ -121,7 +121,7 @@ fn slow_a_certificate_is_renewed_after_two_thirds_of_its_lifetime() {
     let said = site
         .ok("service create --name=again -p PORT:80,tls=shop.example whoami")
         .stderr;
-    assert!(said.contains("answers at https://shop.example:"), "{said}");
+    assert!(said.contains("responds at https://shop.example:"), "{said}");
     assert_eq!(site.server.lock().orders.len(), 2);
     site.end();
 }

@@ -605,7 +605,7 @@ fn the_services_of_a_stack_share_one_log() {
     cluster.refused(
         0,
         &["stack", "logs", "blog"],
-        "Error: stack blog not found: `swarmlet stack ls` lists the stacks",
+        "Error: stack blog not found: to list the stacks, run `swarmlet stack ls`",
     );
     cluster.ok(0, &["stack", "rm", "shop"]);
     assert_eq!(follow.ends(), Some(0));

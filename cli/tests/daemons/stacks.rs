@@ -67,7 +67,7 @@ fn flags_of_compose_and_a_published_port_among_the_task_ports() {
     fs::write(&file, text).unwrap();
     fs::write(&env, format!("PORT={port}")).unwrap();
     let said = cluster.fails(0, 1, &["stack", "config", &file]);
-    assert!(said.contains("write -c "), "{said}");
+    assert!(said.contains("pass -c "), "{said}");
     let line = [
         "stack",
         "deploy",

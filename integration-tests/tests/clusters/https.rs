@@ -48,7 +48,7 @@ fn an_application_is_updated_and_its_certificate_renewed_without_a_failed_reques
     ensure!(
         deployed
             .stderr
-            .contains("answers at https://shop.example.com"),
+            .contains("responds at https://shop.example.com"),
         "{deployed:?}"
     );
 

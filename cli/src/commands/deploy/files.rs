@@ -136,7 +136,7 @@ fn check(stack: &Stack, known: &[StoredFile]) -> Result<()> {
         let found = known.iter().find(|file| is(file, kind, name));
         if found.is_some_and(|file| !is_of(&file.spec.labels, &stack.name)) {
             bail!(
-                "{kind} {name} exists and belongs to no stack {}: rename one of them",
+                "{kind} {name} already exists and is not part of stack {}: rename one of them",
                 stack.name
             );
         }
@@ -149,7 +149,7 @@ fn check(stack: &Stack, known: &[StoredFile]) -> Result<()> {
     for (kind, name) in used {
         let is_own = own(stack).any(|(own, spec)| own == kind && spec.name == name);
         if !is_own && !known.iter().any(|file| is(file, kind, name)) {
-            bail!("{kind} {name} not found: create it with swarmlet {kind} create {name} FILE");
+            bail!("{kind} {name} not found: create it with `swarmlet {kind} create {name} FILE`");
         }
     }
     Ok(())

@@ -51,8 +51,8 @@ pub(super) fn warnings<'a>(
         let targets: Vec<&str> = files.map(|file| file.target.as_str()).collect();
         (!targets.is_empty()).then(|| {
             format!(
-                "service {} gets your new {}, unless a container has written such a file: its version then stays. \
-                 Check with swarmlet exec, or add :ro if containers only read",
+                "service {} may not get your new {}, because files that a container wrote to the volume are not \
+                 overwritten: add :ro if containers only read them; otherwise, check them with `swarmlet exec`",
                 service.spec.name,
                 targets.join(", ")
             )
@@ -103,7 +103,7 @@ mod tests {
         let running = [&stack.services[0].spec];
         let found = warnings(&stack, running, |name| name == "shop_data-app.db").concat();
         assert!(
-            found.contains("shop_db gets your new /data/app.db,"),
+            found.contains("shop_db may not get your new /data/app.db,"),
             "{found}"
         );
         assert!(warnings(&stack, running, |_| false).is_empty());

@@ -52,7 +52,8 @@ pub(super) async fn ask(
         let query = images.get(name).and_then(|image| image.query.as_ref());
         if query.is_some_and(|query| query.answers.iter().any(|one| one.error.is_some())) {
             eprintln!(
-                "warning: image {name} is not built, because its service has both image and build: add --build to build it"
+                "warning: image {name} is not built, because its service has both image and build: pass --build to \
+                 build it"
             );
         }
     }

@@ -23,12 +23,14 @@ pub(super) fn compare(wanted: &[NetworkSpec], existing: &[&NetworkSpec]) -> Resu
         let new = old.unwrap_or(spec).with_forward(spec.forward);
         if !new.satisfies(spec) {
             bail!(
-                "network {name} exists with other settings: remove it with swarmlet network rm, or rename it in the file"
+                "network {name} already exists with different settings: rename it in the Compose file; to remove it \
+                 instead, run `swarmlet network rm {name}`"
             );
         }
         if new != *spec {
             compared.warnings.push(format!(
-                "network {name} exists without the MTU of the file: rename it in the file to apply the MTU"
+                "network {name} already exists with a different MTU: rename it in the Compose file to apply the new \
+                 MTU"
             ));
         }
         if old == Some(&new) {
@@ -37,7 +39,8 @@ pub(super) fn compare(wanted: &[NetworkSpec], existing: &[&NetworkSpec]) -> Resu
         compared.warnings.extend(unencrypted(&new));
         if old.is_some_and(|old| old.forward == Forward::Kernel) {
             compared.warnings.push(format!(
-                "network {name} encrypts only new connections: restart its services to end those of the kernel path"
+                "network {name} encrypts only new connections: restart its services to close the unencrypted kernel \
+                 path connections"
             ));
         }
         compared.put.push(new);
@@ -85,18 +88,18 @@ mod tests {
     #[test]
     fn a_network_without_an_mtu_stays_without_one() {
         let old = || Some(back(Proxy, None));
-        check(old(), back(Proxy, Some(1400)), &[], &["without the MTU"]);
+        check(old(), back(Proxy, Some(1400)), &[], &["a different MTU"]);
         check(
             old(),
             back(Kernel, Some(1400)),
             &[back(Kernel, None)],
-            &["without the MTU", "not encrypted"],
+            &["a different MTU", "not encrypted"],
         );
     }
 
     #[test]
     fn no_other_setting_changes() {
         let error = compare(&[back(Kernel, None)], &[&back(Proxy, Some(1400))]).unwrap_err();
-        assert!(error.to_string().contains("exists with other settings"));
+        assert!(error.to_string().contains("with different settings"));
     }
 }

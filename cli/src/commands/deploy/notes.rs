@@ -58,10 +58,12 @@ pub(super) fn print(stack: &Stack, existing: &BTreeMap<String, Service>, plan: &
 pub(super) fn left_over(stack: &Stack, name: &str) -> String {
     match stack.parts().any(|part| part.spec.name == name) {
         true => format!(
-            "{name} is now a sidecar, but the earlier service still runs, and logs and exec reach that service: \
-             --prune removes it"
+            "{name} is now a sidecar, but the old service still runs, and logs and exec still use it: pass --prune to \
+             remove it"
         ),
-        false => format!("service {name} is no longer in the files: --prune removes it"),
+        false => {
+            format!("service {name} is no longer in the Compose files: pass --prune to remove it")
+        }
     }
 }
 

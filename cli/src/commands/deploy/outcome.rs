@@ -86,7 +86,7 @@ pub(crate) async fn wait(
 async fn report_changes(deployment: &Deployment, services: &[&str], client: &Client) -> Result<()> {
     if let Some(target) = deployment.restores {
         print(&format!(
-            "Stack    {}  returns to deployment {target}\n",
+            "Stack    {}  rolling back to deployment {target}\n",
             deployment.stack
         ))?;
     }
@@ -127,14 +127,14 @@ async fn roll_back(
     flags: &WaitFlags,
     client: &Client,
 ) -> Result<Option<String>> {
-    eprintln!("The deployment has failed: {}", cause.reason);
+    eprintln!("The deployment failed: {}", cause.reason);
     report_changes(rollback, &[], client).await?;
     let ended = progress::follow_deployment(client, rollback, flags).await?;
     let (stack, target) = (&rollback.stack, rollback.restores.unwrap_or_default());
     Ok(ended.map(|ended| match ended.deployment.failure {
         None => format!("Stack {stack} was rolled back to deployment {target}."),
         Some(failure) => format!(
-            "The rollback to deployment {target} has failed, too: {}",
+            "The rollback to deployment {target} also failed: {}",
             failure.reason
         ),
     }))
@@ -152,7 +152,7 @@ async fn way_back(failed: &Deployment, client: &Client) -> Option<String> {
     let is_tried = failed.restores == Some(good.number);
     (!is_tried).then(|| {
         format!(
-            "`swarmlet stack rollback {stack}` returns to deployment {}.",
+            "To roll back to deployment {}, run `swarmlet stack rollback {stack}`",
             good.number
         )
     })
@@ -175,8 +175,8 @@ pub(super) async fn report_ports(
 
 fn port_lines(ports: &[ServedPort]) -> Vec<String> {
     let mut lines = Vec::new();
-    for (answers, verb) in [(true, "answers"), (false, "is published")] {
-        for (is_local, clients) in [(false, ""), (true, ", for clients on it")] {
+    for (answers, verb) in [(true, "responds"), (false, "is published")] {
+        for (is_local, clients) in [(false, ""), (true, ", for local clients only")] {
             let ports = ports.iter().filter(|port| !port.has_tls);
             let ports = ports.filter(|port| (port.answers, port.is_local) == (answers, is_local));
             let mut ports = Vec::from_iter(ports.map(|port| (port.published, port.protocol)));
@@ -221,8 +221,8 @@ mod tests {
             port(5432, Protocol::Tcp, true),
         ];
         let expected = [
-            "answers on port 80-81 of every node",
-            "answers on port 5432 of every node, for clients on it",
+            "responds on port 80-81 of every node",
+            "responds on port 5432 of every node, for local clients only",
             "is published on port 53/udp of every node",
         ];
         assert_eq!(port_lines(&ports), expected);

@@ -86,13 +86,13 @@ pub(super) async fn send(
 ) -> Result<Stored> {
     let channel = &client.channel();
     let missing = move |digests: Vec<Digest>| async move {
-        let _wait = Wait::at_most(blobs::PATIENCE, "an answer of the cluster's leader");
+        let _wait = Wait::at_most(blobs::PATIENCE, "a response from the cluster's leader");
         let lacking = blobs::missing(channel, &digests).await;
         lacking.map_err(|error| error.to_string())
     };
     let (reading, sending) = (meter.clone(), meter.clone());
-    reading.state("reading from the engine");
-    let count = move |read| reading.state(&format!("reading from the engine: {}", bytes(read)));
+    reading.state("reading from Docker");
+    let count = move |read| reading.state(&format!("reading from Docker: {}", bytes(read)));
     let export = export(docker, name, machines, missing, count).await?;
     let progress = move |Progress { done, total, .. }| {
         sending.state(&format!("sending: {} of {}", bytes(done), bytes(total)));
@@ -167,7 +167,7 @@ pub(super) async fn build_on(
     meter.line("sending the context to the node");
     let built = tokio::select! {
         built = follow(&mut link.input, meter) => built?,
-        Err(error) = upload(asked.input, &output) => return Err(error).context("cannot read its context"),
+        Err(error) = upload(asked.input, &output) => return Err(error).context("cannot read its build context"),
     };
     Ok(Stored {
         content: read(built.content.ok_or_else(|| missing("the image"))?)?,
@@ -225,7 +225,7 @@ async fn follow(events: &mut Inlet, meter: &Meter) -> Result<v1::BuiltImage> {
             }) => return Ok(image),
             Ok(_) => {}
             Err(error) if bulk::is_broken(&error) => {
-                bail!("the connection to the manager broke: try again")
+                bail!("the connection to the manager was lost: try again")
             }
             Err(error) => return Err(anyhow!(error)),
         }

@@ -55,7 +55,9 @@ pub(crate) async fn run(command: ImageCommand, client: &Client) -> Result<()> {
                 counted(removed.removed.len(), "image"),
                 bytes(removed.bytes),
             );
-            eprintln!("Removed {images}. Each holder frees up to {freed} within a few minutes.");
+            eprintln!(
+                "Removed {images}. Each node that stores them frees up to {freed} within a few minutes."
+            );
             Ok(())
         }
     }
@@ -66,7 +68,7 @@ async fn push(args: &ImagePushArgs, client: &Client) -> Result<()> {
         let reference: ImageReference = name.parse()?;
         ensure!(
             !reference.has_digest(),
-            "cannot push {name}: a stored image needs a name without a digest: give it one with `docker tag`"
+            "cannot push {name}, because the name has a digest: run `docker tag`, and push the new name"
         );
     }
     let nodes = client
@@ -79,11 +81,11 @@ async fn push(args: &ImagePushArgs, client: &Client) -> Result<()> {
     let machines: Vec<Platform> = nodes.map(|node| node.platform).collect();
     ensure!(
         !machines.is_empty(),
-        "no node has a container engine, so none could run the image"
+        "no node runs Docker, so no node could run the image"
     );
     let docker = engine::local().await;
     let docker = docker.map_err(|error| {
-        anyhow!("{error}: run this command on a computer whose engine has the image")
+        anyhow!("{error}: run this command on a computer where Docker has the image")
     })?;
     for name in &args.images {
         let meter = if args.quiet {
@@ -102,7 +104,7 @@ async fn push(args: &ImagePushArgs, client: &Client) -> Result<()> {
             .filter(|one| stored.content.variant_for(one).is_none());
         for platform in others.map(ToString::to_string).collect::<BTreeSet<_>>() {
             eprintln!(
-                "warning: image {name} has no variant for {platform}, so such nodes will not run it"
+                "warning: image {name} has no variant for {platform}, so nodes of that platform cannot run it"
             );
         }
     }
@@ -153,7 +155,7 @@ fn report_removed(answer: &v1::RemovedImages) -> Result<()> {
         print(&format!("{reference}\n"))?;
     }
     for reference in &answer.kept {
-        eprintln!("{reference} has lost its name, but stays while a rollback needs it.");
+        eprintln!("{reference} is untagged, but is kept while a rollback needs it.");
     }
     Ok(())
 }

@@ -46,7 +46,9 @@ pub(crate) async fn build(
     let builds = stack.services.iter().filter_map(|one| one.build.as_ref());
     let skipped = builds.filter(|build| !is_asked(build));
     for image in skipped.map(|build| &build.image).collect::<BTreeSet<_>>() {
-        eprintln!("image {image} is not built, because its service has `image`: --build builds it");
+        eprintln!(
+            "image {image} is not built, because its service has `image`: pass --build to build it"
+        );
     }
     if !stack
         .parts()
@@ -79,7 +81,7 @@ fn check_files(build: &Build) -> Result<()> {
     }
     ensure!(
         Path::new(context).is_dir(),
-        "cannot build {image}: its context {context} is no directory: correct build in the Compose file"
+        "cannot build {image}, because its context {context} is not a directory: correct `build` in the Compose file"
     );
     // The last name is Podman's, which may be installed as `docker`.
     let usual =
@@ -90,7 +92,7 @@ fn check_files(build: &Build) -> Result<()> {
         .map_or(&usual[..], std::slice::from_ref);
     ensure!(
         build.dockerfile_inline.is_some() || paths.iter().any(|path| Path::new(path).exists()),
-        "cannot build {image}: {} does not exist: create it, or correct build in the Compose file",
+        "cannot build {image}: {} does not exist: create it, or correct `build` in the Compose file",
         paths[0]
     );
     Ok(())
@@ -171,7 +173,7 @@ fn add<'a>(
     }
     ensure!(
         depth <= all.len(),
-        "the additional_contexts of service {name} lead to a cycle: remove one step of it"
+        "the additional_contexts of service {name} form a cycle: remove one of the references"
     );
     let known = wanted.iter().find(|one| one.services.contains(&name));
     if known.is_some_and(|one| one.platforms.is_superset(platforms)) {
@@ -228,7 +230,7 @@ fn platforms(service: &Service, build: &Build, nodes: &[Node]) -> Result<BTreeSe
     if !found.iter().any(runs) {
         ensure!(
             !all.is_empty(),
-            "service {name} needs a node with a container engine: the cluster has none"
+            "service {name} needs a node that runs Docker, but the cluster has none"
         );
         let all = Vec::from_iter(all).join(", ");
         bail!(
@@ -387,7 +389,7 @@ fn explained(error: &anyhow::Error, image: &str, platform: &str) -> Failed {
     let mut reason = match is_away || error.is::<engine::NotStored>() {
         true => format!("the cluster did not get {image}, and nothing was deployed"),
         false => {
-            format!("the build of {image} for {platform} has failed, and nothing was deployed")
+            format!("the build of {image} for {platform} failed, and nothing was deployed")
         }
     };
     let mut advice = Vec::new();
@@ -397,7 +399,8 @@ fn explained(error: &anyhow::Error, image: &str, platform: &str) -> Failed {
     }
     if text.contains("exec format error") {
         advice.push(format!(
-            "The engine cannot run programs for {platform}: install QEMU's emulators, or use --build-on with such a node."
+            "Docker cannot run binaries for {platform}: install the QEMU emulators, or pass --build-on with a node of \
+             that platform."
         ));
     }
     Failed { reason, advice }
@@ -435,7 +438,7 @@ mod tests {
             ..Build::default()
         };
         let error = || check_files(&build).unwrap_err().to_string();
-        assert!(error().contains("app is no directory"));
+        assert!(error().contains("app is not a directory"));
         std::fs::create_dir(&context).unwrap();
         assert!(error().contains("app/Dockerfile does not exist"));
         std::fs::write(context.join("dockerfile"), "").unwrap();
@@ -531,7 +534,8 @@ mod tests {
             &format!("a: {}, b: {{build: b, image: b}}", from("b")),
             "s_b amd64, s_a amd64",
         );
-        let cycle = "the additional_contexts of service s_b lead to a cycle: remove one step of it";
+        let cycle =
+            "the additional_contexts of service s_b form a cycle: remove one of the references";
         check(&format!("a: {}, b: {}", from("b"), from("a")), cycle);
     }
 }

@@ -23,7 +23,9 @@ fn look(path: &Path) -> io::Result<Found> {
     };
     if metadata.is_dir() {
         if is_loop(path, &metadata) {
-            return Err(io::Error::other("it leads back to a directory above it"));
+            return Err(io::Error::other(
+                "it is a symbolic link to one of its parent directories",
+            ));
         }
         let entries = std::fs::read_dir(path)?;
         let names = entries.map(|entry| {
@@ -72,7 +74,9 @@ impl Input {
             name.contains('/') || name.ends_with(".yaml") || name.ends_with(".yml")
         };
         if let Some(file) = flags.name.as_ref().filter(is_file) {
-            bail!("{file} is not the name of a stack: write -c {file} to name a Compose file");
+            bail!(
+                "{file} is not a valid stack name: to use it as the Compose file, pass -c {file}"
+            );
         }
         let directory = std::env::current_dir().context("cannot find the current directory")?;
         // A pipe, as in `-c <(COMMAND)`, is in no directory of the user.
@@ -110,7 +114,10 @@ impl Input {
             let found =
                 found.with_context(|| format!("cannot read --env-file {}", path.display()))?;
             if matches!(found, Found::Directory(..)) {
-                bail!("--env-file {} is a directory: name a file", path.display());
+                bail!(
+                    "--env-file {} is a directory: specify a file",
+                    path.display()
+                );
             }
         }
         Ok(input)
@@ -194,7 +201,7 @@ mod tests {
         assert!(matches!(look(&other).unwrap(), Found::Directory(names, _) if names == ["back"]));
         for path in [back, other.join("back")] {
             let error = look(&path).unwrap_err().to_string();
-            assert!(error.contains("leads back"), "{error}");
+            assert!(error.contains("its parent directories"), "{error}");
         }
     }
 }

@@ -20,7 +20,7 @@ pub(super) async fn existing(client: &Client, name: &str) -> Result<Vec<Service>
 }
 
 pub(super) fn missing(name: &str) -> String {
-    format!("stack {name} not found: `swarmlet stack ls` lists the stacks")
+    format!("stack {name} not found: to list the stacks, run `swarmlet stack ls`")
 }
 
 /// The services of a stack.

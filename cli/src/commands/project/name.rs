@@ -11,7 +11,8 @@ use crate::args::ProjectFlags;
 use crate::client::{Client, ClientError};
 use crate::waiting;
 
-const NO_STACK: &str = "no stack is named, and this directory has no valid Compose file: name one of `swarmlet stack ls`";
+const NO_STACK: &str = "no stack was specified, and this directory has no valid Compose file: pass a stack \
+     name; to list the stacks, run `swarmlet stack ls`";
 
 /// Which service wins if a name fits a service of the local stack and one of the cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -98,14 +99,14 @@ pub(crate) async fn complete(
             let is_guess = found != *given && !flags.is_given();
             if is_guess && !waiting::is_quiet() && fits_elsewhere(given, &stack, &all) {
                 eprintln!(
-                    "note: {given} means {found}, of this directory's stack {stack}; -p chooses another stack"
+                    "note: {given} means {found}, from this directory's stack {stack}; pass -p to choose another stack"
                 );
             }
             *given = found;
         } else if let Some(profile) = input.profile_of(given) {
             bail!(
                 "service {given} is not deployed in stack {stack}, because it has a profile: deploy with `--profile \
-                 {profile}` first. With `scale: 0`, a service starts only for `swarmlet run`"
+                 {profile}` first; to start it only on demand, set `scale: 0` and use `swarmlet run`"
             );
         } else if flags.is_given() {
             // One-time commands have such names, and are not in the list.

@@ -29,7 +29,7 @@ pub(crate) async fn complete(names: Vec<&mut String>, client: &Client) -> Result
             .volume_of(given, &stack)
             .unwrap_or_else(|| format!("{stack}_{given}"));
         if is_known(&full) {
-            eprintln!("note: {given} means volume {full}, of this directory's stack {stack}");
+            eprintln!("note: {given} means volume {full}, from this directory's stack {stack}");
             *given = full;
         }
     }

@@ -49,7 +49,8 @@ pub(super) async fn rollback(
     if args.plan.dry_run {
         return match call(client.control().plan_stack_rollback(request)).await {
             Err(ClientError::Unsupported(_)) => bail!(
-                "the dry run of a rollback needs version 0.3 of swarmlet on the managers, and nothing was changed: upgrade them"
+                "a dry run of a rollback needs swarmlet 0.3 on the managers, so nothing was changed: upgrade the \
+                 managers"
             ),
             answer => plan::report(answer?, &args.plan),
         };

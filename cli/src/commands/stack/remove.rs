@@ -50,11 +50,11 @@ async fn remove(client: &Client, removal: &Removal<'_>, args: &StackRmArgs) -> R
     ensure!(!is_empty, missing(name));
     if !args.yes {
         let what = format!(
-            "This removes stack {name} with its services, secrets and history. Volumes stay."
+            "This removes stack {name} with its services, secrets and history. Volumes are kept."
         );
         ensure!(
             terminal::allows(&what).await?,
-            "not confirmed; stack {name} stays"
+            "not confirmed; stack {name} was not removed"
         );
     }
     if swarmlet_core::selftest::run_of(&format!("{name}_")) == Some(name) {

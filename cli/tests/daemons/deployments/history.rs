@@ -53,7 +53,7 @@ fn slow_a_rollback_has_a_plan_with_warnings_and_shows_its_code() {
 
     let warning = "warning: this deployment undoes --replicas=2";
     let plan = shop.stack(1, "rollback --dry-run");
-    assert_has(&plan.stderr, &[warning, "return to deployment 1."]);
+    assert_has(&plan.stderr, &[warning, "roll back to deployment 1."]);
     assert_has(&plan.stdout, &["task shop_web.2"]);
     shop.stack(255, "rollback --dry-run --to 9");
     assert_eq!(shop.history().len(), 3);
@@ -117,7 +117,10 @@ fn slow_one_command_promotes_all_releases_of_a_stack() {
     };
     write(1);
     shop.stack(0, "deploy");
-    assert_has(&shop.stack(1, "promote").stderr, &["has no open canary"]);
+    assert_has(
+        &shop.stack(1, "promote").stderr,
+        &["has no canary or blue-green update"],
+    );
     write(2);
     shop.stack(0, "deploy --detach");
     for name in ["shop_web", "shop_api"] {

@@ -44,7 +44,10 @@ fn new_bridges_have_the_mtu_of_the_uplink_or_of_the_file() -> Result<()> {
 
     ip("link set eth0 mtu 1460")?;
     let said = deploy("old", FILE)?;
-    ensure!(said.contains("old_small exists without the MTU"), "{said}");
+    ensure!(
+        said.contains("old_small already exists with a different MTU"),
+        "{said}"
+    );
     ensure!(container(host, "old_small")? == before);
     deploy("new", FILE)?;
     for (network, expected) in [
