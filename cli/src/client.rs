@@ -94,7 +94,7 @@ pub(crate) enum ClientError {
     )]
     Hangs(Duration),
     /// The connection broke during the request.
-    #[error("the connection to the daemon broke ({0}); the outcome is unknown")]
+    #[error("the connection to the daemon was lost ({0}); the outcome is unknown")]
     Broken(String),
     /// The cluster refused the request.
     #[error("{0}")]
@@ -171,7 +171,7 @@ impl Client {
     async fn hangs(&self) {
         loop {
             tokio::time::sleep(PROBE_AFTER).await;
-            let _wait = Wait::at_most(self.probe_deadline, "an answer of the daemon");
+            let _wait = Wait::at_most(self.probe_deadline, "a response from the daemon");
             // One long timer would expire while this process is suspended, as by Ctrl-Z.
             let deadline = async {
                 for _ in 0..self.probe_deadline.as_secs() {
@@ -429,7 +429,7 @@ pub(crate) async fn call_within<T>(
     request: impl Future<Output = Result<Response<T>, Status>>,
 ) -> Result<T, ClientError> {
     let _wait =
-        (!waiting::is_explained()).then(|| Wait::at_most(deadline, "an answer of the daemon"));
+        (!waiting::is_explained()).then(|| Wait::at_most(deadline, "a response from the daemon"));
     match tokio::time::timeout(deadline, request).await {
         Ok(Ok(response)) => {
             note_warnings(response.metadata());
@@ -451,7 +451,7 @@ pub(crate) async fn repeat<T>(
     request: impl AsyncFn() -> Result<T, ClientError>,
 ) -> Result<T, ClientError> {
     let end = tokio::time::Instant::now() + REPEAT_FOR;
-    let wait = Wait::at_most(REPEAT_FOR, "an answer of the cluster");
+    let wait = Wait::at_most(REPEAT_FOR, "a response from the cluster");
     loop {
         match request().await {
             Err(
@@ -528,7 +528,8 @@ pub(crate) fn status_error(status: &Status) -> ClientError {
                 || text.ends_with("the kind of its target") =>
         {
             ClientError::Refused(format!(
-                "this change needs a newer version of swarmlet on every node: see the versions in `swarmlet node ls`, and upgrade ({text})"
+                "this change needs a newer version of swarmlet on every node ({text}): upgrade the older nodes; to \
+                 see their versions, run `swarmlet node ls`"
             ))
         }
         _ => ClientError::Refused(text),

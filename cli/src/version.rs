@@ -19,7 +19,9 @@ pub(crate) fn skew_warning(command: &str, host: &str) -> Option<String> {
     let minor = |version| numbers(version).first_chunk::<2>().copied();
     let (own, other) = (minor(command)?, minor(host)?);
     let advice = if own[0] != other[0] || own[1].abs_diff(other[1]) > 1 {
-        format!("they may differ by one minor version at most; install {host} on this computer")
+        format!(
+            "they may differ by one minor version at most; install version {host} on this computer"
+        )
     } else if own > other {
         // Protocol Buffers drop unknown fields without an error.
         "the host ignores newer options; upgrade the cluster with `swarmlet up`".to_owned()

@@ -125,7 +125,7 @@ impl Waits {
         let until = match entry.limit.map(|limit| limit.checked_sub(spent)) {
             Some(Some(left)) => format!("at most {:.0} s more", left.as_secs_f64().ceil()),
             Some(None) => "last attempt".to_owned(),
-            None => format!("until it is done; {} s so far", spent.as_secs()),
+            None => format!("{} s so far", spent.as_secs()),
         };
         Some(format!("Waiting for {} ({until})", entry.what))
     }
@@ -158,10 +158,7 @@ mod tests {
         waits.add("a leader".to_owned(), Some(Duration::from_secs(30)), at(9));
         for (second, expected) in [
             (9, None),
-            (
-                10,
-                Some("Waiting for a backup (until it is done; 10 s so far)"),
-            ),
+            (10, Some("Waiting for a backup (10 s so far)")),
             (11, Some("Waiting for a leader (at most 28 s more)")),
             (40, Some("Waiting for a leader (last attempt)")),
         ] {

@@ -29,7 +29,7 @@ const CLUSTER: &str = "cluster";
 pub(crate) async fn run(hosts: &[SshHost], format: Format) -> Result<ExitCode> {
     if hosts.is_empty() {
         bail!(
-            "there are no hosts to check: name them with --host, or save them with `swarmlet context use`"
+            "there are no hosts to check: pass --host; to save hosts for all commands, use `swarmlet context use`"
         );
     }
     let hosts = managers(hosts)
@@ -58,7 +58,7 @@ async fn check(host: &SshHost) -> Result<Vec<Finding>, Failure> {
         session.run("doctor").await
     };
     let answer = timeout(DEADLINE, checking).await.map_err(|_| {
-        let reason = format!("the checks did not end within {} s", DEADLINE.as_secs());
+        let reason = format!("the checks timed out after {} s", DEADLINE.as_secs());
         Failure::new(reason, &remedy)
     })??;
     let findings = Finding::read_all(&answer.text);

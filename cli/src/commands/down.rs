@@ -46,7 +46,7 @@ pub(crate) async fn run(args: DownArgs, target: &Target) -> Result<ExitCode> {
         (false, _) => args.hosts,
         (true, Chosen::Saved(saved)) => saved.hosts,
         // Hosts that were chosen for other commands may be only a part of the cluster.
-        (true, _) => bail!("name the hosts from which to remove swarmlet"),
+        (true, _) => bail!("no hosts were specified: list the hosts to remove swarmlet from"),
     };
     let hosts = distinct(&named);
     eprintln!("Checking {}.", counted(hosts.len(), "host"));
@@ -55,7 +55,7 @@ pub(crate) async fn run(args: DownArgs, target: &Target) -> Result<ExitCode> {
     let failures: Vec<_> = failures.into_iter().filter_map(Result::err).collect();
     if !failures.is_empty() {
         report(&failures);
-        eprintln!("Nothing was changed. To leave out a lost host, name only the others.");
+        eprintln!("Nothing was changed. To skip an unreachable host, list only the other hosts.");
         return Ok(ExitCode::FAILURE);
     }
     let mut found: Vec<_> = found.into_iter().filter_map(Result::ok).flatten().collect();
@@ -176,8 +176,8 @@ fn remaining(nodes: &[Known], leaving: &[&str]) -> Result<Vec<Known>> {
     let names: Vec<&str> = rest.iter().map(|node| node.hostname.as_str()).collect();
     ensure!(
         rest.is_empty() || rest.iter().any(|node| node.role == Role::Manager),
-        "the cluster would lose its last manager, but {} would remain: name all hosts, or promote \
-         another node first (swarmlet node promote)",
+        "the cluster would lose its last manager, but {} would remain: list all hosts; to keep the cluster, first run \
+         `swarmlet node promote NODE`",
         names.join(", ")
     );
     Ok(rest)
@@ -187,20 +187,20 @@ fn remaining(nodes: &[Known], leaving: &[&str]) -> Result<Vec<Known>> {
 fn plan(hosts: &[Leaving<'_>], rest: &[Known]) -> String {
     let rows = hosts.iter().map(|one| {
         let text = match one.facts.is_packaged {
-            true => "remove the node with its state and containers; the package stays",
+            true => "remove the node with its state and containers; keep the package",
             false => "remove swarmlet with its state and containers",
         };
         vec![one.host.to_string(), text.to_owned()]
     });
     let table = columns(&["HOST", "PLAN"], &rows.collect::<Vec<_>>());
     let effect = match rest {
-        [] => "The cluster ends, with its services, secrets and configs.".to_owned(),
+        [] => "The cluster is deleted, with its services, secrets and configs.".to_owned(),
         rest => format!(
             "The cluster continues with {}.",
             counted(rest.len(), "node")
         ),
     };
-    format!("{table}\n{effect} Volumes of containers stay in Docker.\n")
+    format!("{table}\n{effect} Docker volumes are kept.\n")
 }
 
 /// Names the volumes whose data is only on the hosts.

@@ -105,7 +105,7 @@ pub(super) fn explain(cluster: &str, said: &str) -> Option<Failure> {
     let action = action.map(|(name, service)| format!("{service}:{name}"));
     Some(match action {
         _ if has(&["SessionManagerPlugin is not found"]) => Failure::new(
-            "the Session Manager plugin of the aws program is missing",
+            "the Session Manager plugin of the AWS CLI is missing",
             "install session-manager-plugin (https://docs.aws.amazon.com/console/systems-manager/session-manager-plugin-not-found)",
         ),
         _ if has(&["aws: not found", "aws: command not found"]) => not_installed(),
@@ -128,7 +128,7 @@ pub(super) fn explain(cluster: &str, said: &str) -> Option<Failure> {
             "set AWS_PROFILE, or run `aws configure`",
         ),
         _ if has(&["must specify a region"]) => Failure::new(
-            "the region of AWS is unknown",
+            "the AWS region is not set",
             "set AWS_REGION, or run `aws configure`",
         ),
         _ if has(&["ParameterNotFound"]) => Failure::new(
@@ -147,16 +147,16 @@ pub(super) fn explain(cluster: &str, said: &str) -> Option<Failure> {
             )
         }
         _ if has(&["Permission denied ("]) => Failure::new(
-            "the host refuses the key of EC2 Instance Connect",
+            "the host rejects the key of EC2 Instance Connect",
             format!(
-                "install the package ec2-instance-connect there, or name its user, as in aws://ubuntu@{cluster}"
+                "install the package ec2-instance-connect there, or specify its user, as in aws://ubuntu@{cluster}"
             ),
         ),
         Some(action) if has(&["Throttling", "TooManyRequests"]) => {
             Failure::new(format!("AWS throttles {action}"), "try again in a minute")
         }
         Some(action) if has(&["AccessDenied"]) && action != "sts:AssumeRole" => Failure::new(
-            format!("you lack the permission {action}"),
+            format!("you do not have the permission {action}"),
             format!(
                 "attach the policy swarmlet-{cluster}-admin to your role; it allows only this cluster and the user {USER}"
             ),
@@ -200,7 +200,7 @@ async fn instances(cluster: &str) -> Result<Vec<String>, Failure> {
         Ok(Ok(output)) => output,
         Ok(Err(error)) if error.kind() == ErrorKind::NotFound => return Err(not_installed()),
         Ok(Err(error)) => return Err(other(&format!("cannot run aws: {error}"))),
-        Err(_) => return Err(other("the aws program does not answer")),
+        Err(_) => return Err(other("the AWS CLI is not responding")),
     };
     if !output.status.success() {
         let said = String::from_utf8_lossy(&output.stderr);
@@ -220,8 +220,8 @@ async fn instances(cluster: &str) -> Result<Vec<String>, Failure> {
         .collect();
     match instances.is_empty() {
         true => Err(Failure::new(
-            format!("the parameter {parameter} names no instance"),
-            "give the name of `swarmlet join --aws`",
+            format!("the parameter {parameter} lists no instance"),
+            "use the cluster name that was passed to `swarmlet join --aws`",
         )),
         false => Ok(instances),
     }
@@ -241,7 +241,7 @@ fn environment() -> impl Iterator<Item = (&'static str, String)> {
 
 fn not_installed() -> Failure {
     Failure::new(
-        "the aws program is not installed",
+        "the AWS CLI is not installed",
         "install the AWS CLI and its Session Manager plugin",
     )
 }

@@ -127,17 +127,17 @@ async fn first_to_answer(hosts: &[SshHost]) -> Result<Stream, NoHost> {
 async fn dial(host: &SshHost, is_only: bool) -> Result<Stream, Failure> {
     let mut running = Running::start(host, DIAL, &[])?;
     let limit = ANSWER * slowness(host);
-    let _wait = Wait::at_most(limit, format!("an answer of {host}"));
+    let _wait = Wait::at_most(limit, format!("a response from {host}"));
     let greeting = timeout(limit, greeting(&mut running)).await;
     let greeting = greeting.unwrap_or_else(|_| {
         Err(Failure::new(
-            format!("no answer within {} s", limit.as_secs()),
+            format!("no response within {} s", limit.as_secs()),
             format!("check whether `{}` works", host.login()),
         ))
     })?;
     running.note_login();
     match greeting.obstacle() {
-        Some(reason) if !is_only => Err(Failure::new(reason, "name a manager instead")),
+        Some(reason) if !is_only => Err(Failure::new(reason, "specify a manager instead")),
         _ => {
             warn_of_skew(&greeting);
             Ok(running.into_stream())

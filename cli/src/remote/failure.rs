@@ -64,7 +64,7 @@ pub(super) fn explain(host: &SshHost, code: Option<i32>, said: &str) -> Failure 
         )
     } else if has("Permission denied (") {
         (
-            "the host refuses the login",
+            "the host rejected the SSH login",
             format!(
                 "make `{login}` work without a password (ssh-copy-id installs your key, ssh-add \
                  unlocks it)"
@@ -93,7 +93,7 @@ pub(super) fn explain(host: &SshHost, code: Option<i32>, said: &str) -> Failure 
         )
     } else if has("Cannot connect to the swarmlet daemon") {
         (
-            "the swarmlet daemon does not run",
+            "the swarmlet daemon is not running",
             match host.cluster {
                 Some(_) => format!("run `sudo systemctl start swarmlet` there (`{login}`)"),
                 None => format!("start it (`{login} sudo systemctl start swarmlet`)"),
@@ -101,12 +101,12 @@ pub(super) fn explain(host: &SshHost, code: Option<i32>, said: &str) -> Failure 
         )
     } else if code == Some(SSH_FAILED) || code.is_none() {
         (
-            last.unwrap_or("ssh ended without a message"),
+            last.unwrap_or("ssh exited without a message"),
             format!("check the address and the host's SSH server (`{login}`)"),
         )
     } else {
         (
-            last.unwrap_or("the command ended without a message"),
+            last.unwrap_or("the command exited without a message"),
             format!("look for the cause on the host (`{login}`)"),
         )
     };
@@ -143,7 +143,7 @@ mod tests {
         check(
             255,
             "dev@h: Permission denied (publickey,password).\r\n",
-            "the host refuses the login: make `ssh -p 22 dev@h` work without a password (ssh-copy-id \
+            "the host rejected the SSH login: make `ssh -p 22 dev@h` work without a password (ssh-copy-id \
              installs your key, ssh-add unlocks it)",
         );
         check(
@@ -170,7 +170,7 @@ mod tests {
         check(
             1,
             "Error: Cannot connect to the swarmlet daemon at unix:///s. Is the daemon running?\n",
-            "the swarmlet daemon does not run: start it (`ssh -p 22 dev@h sudo systemctl start swarmlet`)",
+            "the swarmlet daemon is not running: start it (`ssh -p 22 dev@h sudo systemctl start swarmlet`)",
         );
         check(
             1,
@@ -181,7 +181,7 @@ mod tests {
         check(
             255,
             "",
-            "ssh ended without a message: check the address and the host's SSH server (`ssh -p 22 dev@h`)",
+            "ssh exited without a message: check the address and the host's SSH server (`ssh -p 22 dev@h`)",
         );
     }
 }

@@ -31,7 +31,7 @@ impl Greeting {
     pub(super) fn obstacle(&self) -> Option<String> {
         match self.role.as_str() {
             "manager" => None,
-            "inactive" => Some("it is in no swarm".to_owned()),
+            "inactive" => Some("it is not part of a cluster".to_owned()),
             "starting" => Some("its daemon is starting".to_owned()),
             role => Some(format!("it is a {role}")),
         }

@@ -80,7 +80,7 @@ impl Session {
             _ => answer.last_line().to_owned(),
         };
         let login = self.host.login();
-        let remedy = format!("solve this on the host (`{login}`), then run the same command again");
+        let remedy = format!("fix this on the host (`{login}`), then run the same command again");
         Err(Failure::new(reason, remedy))
     }
 
@@ -89,7 +89,7 @@ impl Session {
     /// # Errors
     /// The host cannot store the program, or the connection has ended.
     pub(crate) async fn send(&mut self, program: &[u8]) -> Result<(), Failure> {
-        let _wait = Wait::open(format!("{} to receive the program", self.host));
+        let _wait = Wait::open(format!("{} to receive the swarmlet binary", self.host));
         let task = format!("program {}\n", program.len());
         let stdin = &mut self.running.stdin;
         let sent = async {

@@ -105,7 +105,7 @@ impl Running {
         let mut command = Command::new("ssh");
         if host.name.is_empty() {
             return Err(Failure::new(
-                "its Auto Scaling group installs and removes the hosts",
+                "the hosts of this cluster are installed and removed by its Auto Scaling group",
                 "change the group instead (docs/guides/aws.md)",
             ));
         }

@@ -55,9 +55,9 @@ impl Target {
         match self.choose()? {
             Chosen::Socket(path) => Ok(Client::connect(&path).await?),
             Chosen::Hosts(hosts) => connect(&hosts).await,
-            Chosen::Saved(cluster) => connect(&cluster.hosts)
-                .await
-                .context("the saved hosts cannot be used (`swarmlet context use` saves others)"),
+            Chosen::Saved(cluster) => connect(&cluster.hosts).await.context(
+                "the saved hosts cannot be used (to change them, run `swarmlet context use`)",
+            ),
         }
     }
 
@@ -99,8 +99,8 @@ pub(crate) fn warn_of_overrides() {
         let value = std::env::var(name).unwrap_or_default();
         if !value.trim_matches([',', ' ']).is_empty() {
             eprintln!(
-                "warning: {name}={value} overrides the saved hosts: run `unset {name}`, or commands in this shell \
-                 do not use them"
+                "warning: {name}={value} overrides the saved hosts: to use the saved hosts in this shell, run `unset \
+                 {name}`"
             );
         }
     }

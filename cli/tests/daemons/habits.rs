@@ -126,7 +126,11 @@ fn slow_lost_input_gets_a_warning_and_only_a_terminal_gets_a_question() {
     }
     let typed =
         |answer: &str, line: &str| format!("echo {answer} | script -qec '$S {line}' /dev/null");
-    project.check(&typed("no", "stack rm shop"), 1, "stack shop stays");
+    project.check(
+        &typed("no", "stack rm shop"),
+        1,
+        "stack shop was not removed",
+    );
     for line in [
         typed("yes", "stack rm shop"),
         typed("no", "stack rm -y shop"),
@@ -156,7 +160,7 @@ fn slow_a_command_says_what_it_waits_for_unless_it_is_quiet() {
     assert_eq!(
         plain
             .stderr
-            .matches("Waiting for an answer of the daemon (at most")
+            .matches("Waiting for a response from the daemon (at most")
             .count(),
         1,
         "{plain:?}"

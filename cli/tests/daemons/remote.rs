@@ -217,14 +217,14 @@ fn hosts_that_cannot_be_used_are_named_with_the_next_step() {
         &["node", "ls"],
         &format!(
             "Error: cannot connect to the cluster through any of its hosts: gone: {unknown} (`ssh \
-             gone`); node1: it is a worker: name a manager instead"
+             gone`); node1: it is a worker: specify a manager instead"
         ),
     );
     cluster.kill_daemon(1);
     laptop.refused(
         "node1",
         &["info"],
-        "Error: cannot connect to the cluster through node1: the swarmlet daemon does not run: start \
+        "Error: cannot connect to the cluster through node1: the swarmlet daemon is not running: start \
          it (`ssh node1 sudo systemctl start swarmlet`)",
     );
     laptop.refused(
@@ -257,8 +257,9 @@ fn saved_hosts_are_the_default() {
     ] {
         let mut command = laptop.command("", &["context", "use", "node0"]);
         let output = Output::of(command.env(name, value));
-        let warning =
-            format!("warning: {name}={value} overrides the saved hosts: run `unset {name}`");
+        let warning = format!(
+            "warning: {name}={value} overrides the saved hosts: to use the saved hosts in this shell, run `unset {name}`"
+        );
         assert!(output.stderr.starts_with(&warning), "{output:?}");
     }
     assert_eq!(laptop.run("", &["context", "use", "node0"]).stderr, "");
@@ -307,6 +308,6 @@ fn doctor_checks_the_hosts_and_counts_an_unreachable_one_as_a_problem() {
     laptop.refused(
         "",
         &["--host", "node0", "doctor", "--runtime", "process"],
-        "Error: --join and the daemon's options check this machine: log in to node0, and run `swarmlet doctor` there",
+        "Error: --join and the daemon flags only check the local machine: log in to node0, and run `swarmlet doctor`",
     );
 }

@@ -115,7 +115,7 @@ fn up_uses_the_chosen_network_and_warns_of_a_public_one() -> Result<()> {
     has(&computer.done(&["cluster", "inspect"])?, "172.28.0.0/14");
     has(
         &up(&["--default-addr-pool=172.24.0.0/14"])?.stderr,
-        "the cluster has the address pool 172.28.0.0/14",
+        "the cluster already has the address pool 172.28.0.0/14",
     );
     computer.done(&["down", "--yes"])?;
     machines.into_iter().try_for_each(|it| it.remove())

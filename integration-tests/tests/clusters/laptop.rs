@@ -337,7 +337,7 @@ fn change_hosts(
     // The saved hosts say which cluster it joins.
     machines[2].done(WITHOUT_DOCKER)?;
     let refused = up(computer, &[HOSTS[2]])?;
-    ensure!(refused.stderr.contains("add --docker"), "{refused:?}");
+    ensure!(refused.stderr.contains("pass --docker"), "{refused:?}");
     let added = up(computer, &["--docker", HOSTS[2]])?.success()?;
     ensure!(
         added.contains("install Docker, ") && added.contains("join as a manager"),
@@ -368,7 +368,7 @@ fn remove_cluster(machines: &[Machine<'_>], computer: &Computer<'_>) -> Result<(
         &format!("{:.3?}", removed.took),
     );
     let removed = removed.success()?;
-    ensure!(removed.contains("The cluster ends"), "{removed}");
+    ensure!(removed.contains("The cluster is deleted"), "{removed}");
     for machine in machines {
         machine.nothing_runs()?;
         let remains = machine.remains()?;

@@ -26,7 +26,7 @@ const READY: Duration = Duration::from_secs(60);
 const POLL: Duration = Duration::from_millis(200);
 
 /// What to do after a failure that does not name a remedy.
-const AGAIN: &str = "solve this, then run the same command again";
+const AGAIN: &str = "fix this, then run the same command again";
 
 /// A host and what becomes of it.
 pub(super) struct Work<'a> {
@@ -197,7 +197,7 @@ impl<'a> Work<'a> {
             };
             if Instant::now() > end {
                 let what = format!("the node is not ready: {reason}");
-                let remedy = "run `swarmlet doctor` on the host";
+                let remedy = "on the host, run `swarmlet doctor`";
                 return Err(vec![(host, Failure::new(what, remedy))]);
             }
             sleep(POLL).await;
@@ -213,7 +213,7 @@ async fn obstacle(client: &Client, id: &str) -> Option<String> {
     };
     let node = nodes.iter().find(|(node, _)| node.id.as_str() == id);
     let Some((node, manager_status)) = node else {
-        return Some("the managers do not know it".to_owned());
+        return Some("it is not in the managers' list of nodes".to_owned());
     };
     if node.status.state != NodeState::Ready {
         return Some(format!("{}: {}", node.status.state, node.status.message));

@@ -64,7 +64,7 @@ impl Facts {
         }
         Err(Failure::new(
             "the swarmlet daemon of the host is starting",
-            "try again in a moment; if it waits for its address, `swarmlet doctor` on the host says what to do",
+            "try again in a moment; if this continues, log in to the host and run `swarmlet doctor`",
         ))
     }
 

@@ -93,9 +93,9 @@ fn settle_engine(problems: &mut Vec<Failure>, facts: &Facts, missing: MissingEng
             return true;
         }
         (MissingEngine::Install, false, false) => format!(
-            "install Docker on the host: --docker knows Debian, Ubuntu and Amazon Linux 2023, but not {system:?}"
+            "install Docker on the host: --docker supports Debian, Ubuntu and Amazon Linux 2023, but not {system:?}"
         ),
-        (MissingEngine::Refuse, false, true) => "add --docker, which installs Docker".to_owned(),
+        (MissingEngine::Refuse, false, true) => "pass --docker to install it".to_owned(),
         (MissingEngine::Refuse, ..) => return false,
     };
     problems[position] = Failure::new("Docker is not installed", remedy);
@@ -104,9 +104,8 @@ fn settle_engine(problems: &mut Vec<Failure>, facts: &Facts, missing: MissingEng
 
 /// `loader` is that of a dynamically linked program.
 fn does_not_run(said: &str, loader: Option<&str>) -> Failure {
-    let reason = format!("the program does not run on this host: {said}");
-    let remedy = "give a static program with --binary: one of a release, or the result of `make build` in a \
-                  clone of the repository";
+    let reason = format!("the swarmlet binary does not run on this host: {said}");
+    let remedy = "pass a static binary with --binary, from a release or from `make build` in a clone of the repository";
     match loader {
         Some(loader) => Failure::new(
             format!(
@@ -123,7 +122,7 @@ pub(super) fn problems(output: &str) -> Vec<Failure> {
     let findings = Finding::read_all(output);
     if findings.is_empty() {
         let what = format!("`swarmlet doctor` failed: {}", output.trim());
-        let remedy = "solve this on the host, then run the same command again";
+        let remedy = "fix this on the host, then run the same command again";
         return vec![Failure::new(what, remedy)];
     }
     let problems = findings
@@ -180,7 +179,7 @@ mod tests {
             MissingEngine::Refuse,
             "debian 13",
             absent,
-            Err("add --docker"),
+            Err("pass --docker"),
         );
         check(MissingEngine::Refuse, "arch", absent, Err("as doctor sa"));
         let old = "engine: Docker 19.03 is too old";

@@ -145,8 +145,8 @@ async fn check_pool(client: &Client, wanted: Cidr) -> Result<()> {
     let (_, spec) = client.cluster().await?;
     ensure!(
         spec.address_pool == wanted,
-        "the cluster has the address pool {}: leave out --default-addr-pool, or first run `swarmlet cluster update \
-         --default-addr-pool {wanted}`",
+        "the cluster already has the address pool {}: remove --default-addr-pool; to change the pool, first run \
+         `swarmlet cluster update --default-addr-pool {wanted}`",
         spec.address_pool
     );
     Ok(())
@@ -198,7 +198,7 @@ async fn client_of(hosts: &[Inspected<'_>], target: &Target) -> Result<Client> {
         return connect(&managers).await;
     }
     target.connect().await.context(
-        "the hosts cannot be added to the cluster that commands use (--new-cluster creates another one)",
+        "the hosts cannot be added to the current cluster (--new-cluster creates another one)",
     )
 }
 

@@ -74,7 +74,7 @@ pub(super) fn home<'a>(
     };
     let cluster = &member.cluster;
     let leave = |host: &SshHost| {
-        format!("leave this host out, or remove it from its cluster first (swarmlet down {host})")
+        format!("omit this host; to remove it from its cluster first, run `swarmlet down {host}`")
     };
     if wish.new {
         let what = "the host belongs to a cluster, so it cannot become part of a new one";
@@ -85,7 +85,7 @@ pub(super) fn home<'a>(
     let others: Vec<_> = members
         .filter(|(_, member)| member.cluster != *cluster)
         .map(|(host, _)| {
-            let what = format!("the host belongs to another cluster than {first}");
+            let what = format!("the host belongs to a different cluster than {first}");
             (host, Failure::new(what, leave(host)))
         })
         .collect();
@@ -94,8 +94,8 @@ pub(super) fn home<'a>(
     }
     let adds = hosts.iter().any(|(_, member)| member.is_none());
     if adds && wish.saved.is_some_and(|saved| saved != cluster) {
-        let what = "the host belongs to another cluster than the saved one";
-        let remedy = "leave this host out, or forget the saved cluster first (swarmlet context rm)";
+        let what = "the host belongs to a different cluster than the saved one";
+        let remedy = "omit this host; to forget the saved cluster first, run `swarmlet context rm`";
         return Err(vec![(first, Failure::new(what, remedy))]);
     }
     Ok(Home::OfHosts)
@@ -224,9 +224,9 @@ mod tests {
         check(["", "", ""], "x", true, Ok(Home::New));
         check(["x", "", "x"], "x", false, Ok(Home::OfHosts));
         check(["x", "", "x"], "", false, Ok(Home::OfHosts));
-        let other = "c: the host belongs to another cluster than a";
+        let other = "c: the host belongs to a different cluster than a";
         check(["x", "", "y"], "x", false, Err(other));
-        let other = "b: the host belongs to another cluster than the saved one";
+        let other = "b: the host belongs to a different cluster than the saved one";
         check(["", "y", "y"], "x", false, Err(other));
         // Nothing is added, so this only changes the saved cluster.
         check(["y", "y", "y"], "x", false, Ok(Home::OfHosts));

@@ -40,14 +40,14 @@ pub(super) fn offered(paths: &[PathBuf]) -> Result<Vec<Program>> {
         let program = read(path)?;
         programs.push(program.with_context(|| {
             format!(
-                "{} is not a program for Linux on x86_64 or aarch64",
+                "{} is not a binary for Linux on x86_64 or aarch64",
                 path.display()
             )
         })?);
     }
     let own = std::env::current_exe()
         .and_then(std::fs::canonicalize)
-        .context("cannot find the path of this program")?;
+        .context("cannot find the path of the swarmlet binary")?;
     let given = programs.len();
     programs.extend(read(&own)?);
     for path in of_release(&own) {
@@ -103,8 +103,8 @@ pub(super) fn delivery(facts: &Facts, programs: &[Program]) -> Result<Delivery, 
     let Some(installed) = &facts.program else {
         if !facts.has_systemd {
             return Err(Failure::new(
-                "systemd does not run on this host",
-                "install swarmlet by hand (docs/guides/install.md#without-systemd)",
+                "systemd is not running on this host",
+                "install swarmlet manually (docs/guides/install.md#without-systemd)",
             ));
         }
         return fitting
@@ -136,9 +136,9 @@ pub(super) fn delivery(facts: &Facts, programs: &[Program]) -> Result<Delivery, 
 
 fn missing(machine: &str) -> Failure {
     Failure::new(
-        format!("this program does not run on the host ({machine})"),
+        format!("this swarmlet binary does not run on the host ({machine})"),
         format!(
-            "run install.sh with --client, or give a program for Linux on {machine} with --binary"
+            "run install.sh with --client, or pass a binary for Linux on {machine} with --binary"
         ),
     )
 }
@@ -178,7 +178,7 @@ mod tests {
         };
         check("x86_64", None, false, Ok(&Delivery::Install(1)));
         check("aarch64", None, false, Ok(&Delivery::Install(0)));
-        let other = "this program does not run on the host (riscv64)";
+        let other = "this swarmlet binary does not run on the host (riscv64)";
         check("riscv64", None, false, Err(other));
         let (own, older, newer) = (OWN_VERSION, "0.0.9", "1000.0.0");
         check("x86_64", Some((own, "x")), false, Ok(&Delivery::Keep));
@@ -213,7 +213,7 @@ mod tests {
             assert_eq!(failure.reason, expected);
         };
         check("FreeBSD", true, "the host runs FreeBSD");
-        check("Linux", false, "systemd does not run on this host");
+        check("Linux", false, "systemd is not running on this host");
     }
 
     #[test]
@@ -223,7 +223,7 @@ mod tests {
         assert_eq!(own[0].sha256.len(), 64);
         let text = offered(&["Cargo.toml".into()]).map(drop).unwrap_err();
         assert!(
-            text.to_string().contains("not a program for Linux"),
+            text.to_string().contains("not a binary for Linux"),
             "{text}"
         );
     }

@@ -110,7 +110,7 @@ fn a_laptop_deploys_from_source_and_follows_the_managers() {
     let ci = "AWS_ACCESS_KEY_ID=AKIACI AWS_SECRET_ACCESS_KEY=secret/AKIACI";
     check_failed(
         &run(ci, "node ls"),
-        "through aws://prod: you lack the permission ec2-instance-connect:SendSSHPublicKey",
+        "through aws://prod: you do not have the permission ec2-instance-connect:SendSSHPublicKey",
     );
     check_failed(
         &run("NO_PLUGIN=1", "node ls"),
