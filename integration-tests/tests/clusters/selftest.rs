@@ -172,7 +172,7 @@ fn sound_hosts_under_load_pass_five_times_and_other_services_notice_nothing() ->
     let table = laptop.done("swarmlet selftest --strict")?;
     eprintln!("{table}");
     assert!(table.contains(&format!(
-        "all 3 tasks answer in turn through {}",
+        "all 3 tasks respond in turn through {}",
         one.address()
     )));
     let load = load.stop()?;

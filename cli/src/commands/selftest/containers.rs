@@ -44,7 +44,7 @@ pub(super) fn discount_isolation(checks: &mut [Check], earlier: &[Check]) {
         {
             (check.status, check.found) = (
                 Status::Skipped,
-                "the containers of this host reach no other server either".to_owned(),
+                "the containers of this host cannot reach any other server either".to_owned(),
             );
         }
     }
@@ -117,7 +117,7 @@ fn secret(node: &Node, outcome: &Outcome, token: &str) -> Check {
         }
         _ => Subject::Secret.failed(
             &[node],
-            "a secret has another content in the container",
+            "a secret has the wrong content in the container",
             Advice::unexplained(),
         ),
     }
@@ -165,8 +165,8 @@ pub(super) fn outside_names(
             own,
             format!("neither the host nor its containers resolve example.com: {}", fault.text),
             Advice::new(
-                format!("the DNS servers of {name} do not answer, or know no public names"),
-                format!("unless the host is offline on purpose, correct /etc/resolv.conf or `resolvectl status` on {name}"),
+                format!("the DNS servers of {name} are not responding, or cannot resolve public names"),
+                format!("unless the host is offline on purpose, check /etc/resolv.conf or `resolvectl status` on {name}"),
             ),
         ),
         (Ok(_), Err(fault)) => {
@@ -198,7 +198,7 @@ pub(super) fn separation(node: &Node, greetings: &[Outcome]) -> Option<Check> {
     );
     Some(Subject::Separation.failed(
         &[node],
-        "a container has reached one in another network",
+        "a container reached a container in another network",
         advice,
     ))
 }

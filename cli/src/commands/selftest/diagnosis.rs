@@ -44,7 +44,7 @@ pub(super) fn judge(paths: &[PathEvidence<'_>], udp: PublicUdp) -> Vec<Check> {
             .find(|other| (&other.from.id, &other.to.id) == (&path.to.id, &path.from.id));
         match cut(path, back) {
             Some(advice) => {
-                checks.push(Subject::Ports.failed(&ends(path), "no port answers", advice))
+                checks.push(Subject::Ports.failed(&ends(path), "no port responds", advice))
             }
             None => checks.extend(ports(path)),
         }
@@ -76,7 +76,7 @@ fn cut(path: &PathEvidence<'_>, back: Option<&PathEvidence<'_>>) -> Option<Advic
         .is_some_and(|back| PORTS.iter().any(|trial| back.works(*trial) == Some(true)))
     {
         format!(
-            "a one-way cut: {to} reaches {from}, but a firewall blocks connections from {from} to {to}"
+            "a one-way partition: {to} reaches {from}, but a firewall blocks connections from {from} to {to}"
         )
     } else {
         format!(
@@ -178,7 +178,7 @@ fn mtu(path: &PathEvidence<'_>) -> Option<Check> {
         }
         Err(fault) => Subject::Mtu.skipped(
             &ends(path),
-            format!("the health page is needed: {}", fault.text),
+            format!("this check needs the health page: {}", fault.text),
             "",
         ),
     })
@@ -298,7 +298,8 @@ fn explain(
     if failure.kind == FaultKind::WrongAnswer {
         return Advice::new(
             format!("a device, a driver or swarmlet changes data between {from} and {to}"),
-            "turn off the offloads of both interfaces with `ethtool -K`; if this stays, report it with `swarmlet selftest --format json`",
+            "turn off the offloads of both interfaces with `ethtool -K`; if the failure persists, report it with the \
+             output of `swarmlet selftest --format json`",
         );
     }
     if from == to {

@@ -28,7 +28,8 @@ pub(super) fn admit(node: &Node) -> Check {
         let unknown = Advice::new(
             "the host is off, its daemon has stopped, or it cannot reach the managers",
             format!(
-                "start the host, and run `swarmlet doctor` there; or remove it with `swarmlet node rm {name}`"
+                "start the host; on that host, run `swarmlet doctor`; to remove the node instead, run `swarmlet node \
+                 rm {name}`"
             ),
         );
         Subject::Hosts.failed(
@@ -60,7 +61,7 @@ pub(super) fn admit(node: &Node) -> Check {
             known_cause(node, stops_containers).unwrap_or_default(),
         )
     } else if facts.relay_port == 0 {
-        let advice = Advice::new(&facts.network_problem, "run `swarmlet doctor` on the host");
+        let advice = Advice::new(&facts.network_problem, "on the host, run `swarmlet doctor`");
         Subject::Hosts.failed(own, "it has no container network", advice)
     } else {
         Subject::Hosts.passed(own, "ready for containers")

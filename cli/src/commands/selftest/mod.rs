@@ -148,7 +148,7 @@ pub(crate) async fn run(args: &SelftestArgs, target: &Target) -> Result<ExitCode
     checks.extend(result.err().map(|error| {
         Subject::Run.failed(
             &[],
-            format!("the test has ended early: {error:#}"),
+            format!("the test stopped early: {error:#}"),
             Advice::unexplained(),
         )
     }));
@@ -177,11 +177,11 @@ fn clean_up(removal: &Result<()>) -> Check {
     match removal {
         Ok(()) => Subject::CleanUp.passed(
             &[],
-            "the stack is gone; each engine drops its image and networks soon after",
+            "the stack is removed; Docker on each host removes the test's image and networks shortly",
         ),
         Err(error) => {
             let advice = Advice::new(
-                "a host or the leader does not answer",
+                "a host or the leader is not responding",
                 "fix the other failures; the leader then removes the rest",
             );
             Subject::CleanUp.failed(&[], format!("{error:#}"), advice)
@@ -222,7 +222,7 @@ impl Run<'_> {
                 .any(|known| known.id == node.id)
         };
         let broken = Vec::from_iter(nodes.iter().filter(|node| !is_known(node)));
-        let left_out = "the checks that need containers leave this host out";
+        let left_out = "the checks that need containers skip this host";
         checks.extend(
             broken
                 .iter()

@@ -147,17 +147,18 @@ impl<'a> IdleConnections<'a> {
 
     pub(super) async fn check(self) -> Vec<Check> {
         let (time, mut checks) = (shown_duration(self.time), Vec::new());
-        let _wait = Wait::open(format!("the end of a silence of {time}"));
+        let _wait = Wait::open(format!("connections to stay idle for {time}"));
         for IdleConnection { ends, way, probe } in self.held {
             let outcome = async { anyhow::Ok(probe?.finish(self.time).await?.remove(0)) };
             checks.push(match outcome.await {
-                Ok(Ok(_)) => Subject::Idle.passed(&ends, format!("a connection through {way} survives {time} of silence")),
+                Ok(Ok(_)) => Subject::Idle.passed(&ends, format!("a connection through {way} survives {time} without traffic")),
                 Ok(Err(fault)) => {
                     let advice = Advice::new(
-                        "a firewall or a NAT between the hosts forgets silent connections and drops keepalives, or the balancer has an idle timeout",
+                        "a firewall or a NAT between the hosts drops idle connections and keepalives, or the balancer \
+                         has an idle timeout",
                         "raise the idle timeout of the firewall, or the daemon's --lb-idle-timeout",
                     );
-                    Subject::Idle.failed(&ends, format!("a connection through {way} is lost after {time} of silence: {}", fault.text), advice)
+                    Subject::Idle.failed(&ends, format!("a connection through {way} is lost after {time} without traffic: {}", fault.text), advice)
                 }
                 Err(error) => Subject::Idle.failed(&ends, format!("{error:#}"), Advice::unexplained()),
             });

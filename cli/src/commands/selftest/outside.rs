@@ -84,7 +84,7 @@ async fn ask(host: &str, port: u16, token: &str, tasks: &[Task]) -> Check {
     if silent.is_empty() {
         return Subject::ThisComputer.passed(
             &[],
-            format!("all {} tasks answer in turn through {host}", tasks.len()),
+            format!("all {} tasks respond in turn through {host}", tasks.len()),
         );
     }
     let found = format!(

@@ -87,7 +87,7 @@ impl Probe {
         let text = &self.text[STARTED.len()..];
         let outcomes: Vec<Outcome> = serde_json::from_slice(text)
             .with_context(|| format!("the probe says: {}", String::from_utf8_lossy(text).trim()))?;
-        ensure!(outcomes.len() == self.steps, "the probe has left out steps");
+        ensure!(outcomes.len() == self.steps, "the probe skipped steps");
         Ok(outcomes)
     }
 
@@ -100,7 +100,7 @@ impl Probe {
                     .await
                     .map_err(|status| status_error(&status))?;
                 match message
-                    .context("the connection to the probe has ended")?
+                    .context("the connection to the probe was closed")?
                     .kind
                 {
                     Some(Output::Stdout(data) | Output::Stderr(data)) => {
@@ -118,6 +118,6 @@ impl Probe {
         };
         timeout(limit, reading)
             .await
-            .context("the probe does not answer")?
+            .context("the probe is not responding")?
     }
 }

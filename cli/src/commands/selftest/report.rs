@@ -84,7 +84,8 @@ impl Advice {
     pub(super) fn unexplained() -> Self {
         Self::new(
             "another failed check, an overloaded host, or a bug in swarmlet",
-            "fix the other failures and run the test again; if this one stays, report it with `swarmlet selftest --format json`",
+            "fix the other failures and run the test again; if this failure persists, report it with the output of \
+             `swarmlet selftest --format json`",
         )
     }
 }
@@ -141,7 +142,11 @@ pub(super) fn complete(found: Vec<Check>, expected: &[Subject]) -> Vec<Check> {
     }
     for subject in expected {
         if checks.iter().all(|check| check.subject != *subject) {
-            checks.push(subject.skipped(&[], "not tested, because of another result", ""));
+            checks.push(subject.skipped(
+                &[],
+                "not tested, because of the result of an earlier check",
+                "",
+            ));
         }
     }
     checks.sort_by_key(|check| (check.subject, check.status));

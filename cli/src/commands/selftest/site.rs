@@ -278,7 +278,7 @@ async fn free_ports(
 
 async fn not_started(stack: &Stack<'_>, node: &Node, error: &anyhow::Error) -> Check {
     let unknown = Advice::new(
-        "the engine refuses the container or is overloaded, or large packets from the managers do not reach the host",
+        "Docker rejects the container or is overloaded, or large packets from the managers do not reach the host",
         "see the checks of ports and MTU; then run `swarmlet doctor` and `journalctl -u swarmlet -u docker` on the host",
     );
     let advice = current_cause(stack, node, hosts::stops_containers)
@@ -303,7 +303,8 @@ pub(super) async fn no_probe(stack: &Stack<'_>, node: &Node, error: &anyhow::Err
     );
     let unknown = Advice::new(
         format!(
-            "{name} cannot open new connections to the managers on TCP {ports}, large packets between them are dropped, or its engine hangs"
+            "{name} cannot open new connections to the managers on TCP {ports}, large packets between them are \
+             dropped, or Docker hangs on the host"
         ),
         format!(
             "unless the checks of ports and MTU name the cause, open TCP {ports} from {} to the managers, and run `swarmlet doctor` on the host",

@@ -148,7 +148,7 @@ fn each_fault_of_a_path_has_its_cause() {
         &TRIALS,
         timeout(0),
         "Failed Ports, Skipped Mtu, Failed ProxyTcp, Warning ProxyUdp, Failed RelayTcp, Failed RelayUdp, Failed TaskAddress",
-        "a one-way cut: host2 reaches host1",
+        "a one-way partition: host2 reaches host1",
     );
     check(
         &[ProxyUdp],
@@ -386,7 +386,7 @@ fn the_report_joins_passes_lists_what_was_not_tested_and_hides_addresses_in_json
         "failed    ports       host1 > host10   closed",
         "                                       cause: a firewall",
         "                                       -> open it from 10.99.0.1 to 10.99.0.10",
-        "skipped   proxy-tcp                    not tested, because of another result",
+        "skipped   proxy-tcp                    not tested, because of the result of an earlier check",
         "",
         "2 passed, 1 failed, 0 warnings, 1 skipped",
     ];

@@ -70,7 +70,7 @@ impl Web<'_> {
         self.under_load(
             Subject::Update,
             0,
-            "a rolling update costs no request",
+            "no request fails during a rolling update",
             update,
         )
         .await
@@ -85,14 +85,14 @@ impl Web<'_> {
             )
             .await?;
             let Ok(Measurement::Task(victim)) = outcome else {
-                bail!("no task answers")
+                bail!("no task responds")
             };
             self.stack
                 .running(WEB, |task| task.id.as_str() != victim)
                 .await
                 .map(drop)
         };
-        let passed = "a killed task is replaced, and costs only the requests of that moment";
+        let passed = "a killed task is replaced, and only requests at that moment fail";
         self.under_load(Subject::Crash, CRASH_TOLERANCE, passed, crash)
             .await
     }
@@ -241,7 +241,7 @@ async fn move_volume<'a>(
     let read = file_digest(stack, reader, Step::ReadVolume)
         .await
         .context("cannot read the moved volume")?;
-    ensure!(read == written, "the moved volume has other data");
+    ensure!(read == written, "the moved volume has the wrong contents");
     Ok(())
 }
 

@@ -76,7 +76,7 @@ async fn play(role: SelftestRole, token: String) -> Result<()> {
             let mut line = String::new();
             std::io::stdin().read_line(&mut line)?;
             let steps: Vec<Step> = serde_json::from_str(&line)
-                .context("this host has another version of swarmlet than the command")?;
+                .context("this host has a different version of swarmlet than the command")?;
             let prober = Prober {
                 token,
                 is_stopped: Arc::new(AtomicBool::new(false)),

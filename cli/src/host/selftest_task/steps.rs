@@ -120,7 +120,7 @@ impl Prober {
         {
             return Err(Fault::new(
                 FaultKind::WrongAnswer,
-                "another task has answered",
+                "the wrong task responded",
             ));
         }
         Ok((stream, task))
@@ -141,7 +141,7 @@ impl Prober {
             if Instant::now() >= end {
                 return Err(Fault::new(
                     FaultKind::Other,
-                    "the load has ended before the change",
+                    "the test load stopped before the change was complete",
                 ));
             }
             let request =
@@ -261,7 +261,7 @@ async fn large_packets(page: SocketAddr) -> Outcome {
             })?;
         passed_bytes = padding;
     }
-    let text = "no answer with the metrics".to_owned();
+    let text = "no response to the request for metrics".to_owned();
     get(page, "/metrics", 0).await.map_err(|fault| Fault {
         passed_bytes: PADDINGS[0],
         text,

@@ -101,7 +101,7 @@ fn a_path_that_drops_large_packets_and_two_broken_resolvers_are_named() -> Resul
     report.has("failed names host1", "port 53");
     report.has(
         "warning outside-names host2",
-        "the DNS servers of host2 do not answer",
+        "the DNS servers of host2 are not responding",
     );
     report.has("passed names host2", "");
     Ok(())
@@ -135,9 +135,9 @@ fn a_one_way_cut_is_named() -> Result<()> {
     let report = Report::run(one, &[])?;
     report.has(
         "failed ports host2 host3",
-        "a one-way cut: host3 reaches host2",
+        "a one-way partition: host3 reaches host2",
     );
-    report.has("failed proxy-tcp host2 host3", "a one-way cut");
+    report.has("failed proxy-tcp host2 host3", "a one-way partition");
     report.has("passed ports host3 host2", "");
     Ok(())
 }
