@@ -99,7 +99,7 @@ async fn show(
 ) -> Result<Shown> {
     let name = match docker {
         Some(host) => {
-            print("Found a Docker engine: the tasks are containers.\n")?;
+            print("Found Docker: the tasks are containers.\n")?;
             let imported = image.insert(Image::new(host)?);
             imported.import().await?;
             imported.name().to_owned()

@@ -42,7 +42,8 @@ pub(crate) fn run(
     };
     ensure!(
         knows_users || role == UserRole::Admin,
-        "the daemon of version {} has no viewers: ask an administrator to finish its upgrade",
+        "the daemon of version {} does not support read-only users (viewers): ask an administrator to finish its \
+         upgrade",
         greeting.version
     );
     if knows_users {

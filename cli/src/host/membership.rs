@@ -134,8 +134,8 @@ fn print_alone(answer: &v1::InitResponse) -> Result<()> {
     ))?;
     if !answer.left_behind.is_empty() {
         print(&format!(
-            "Lost managers: {}. If one of them comes back, run 'swarmlet leave --force' on it and \
-             join it again. To remove it from the list of nodes, run 'swarmlet node rm'.\n\n",
+            "Lost managers: {}. If one of them recovers, run `swarmlet leave --force` on it and join it again. To \
+             remove it from the list of nodes, run `swarmlet node rm NODE`.\n\n",
             answer.left_behind.join(", ")
         ))?;
     }
@@ -205,9 +205,8 @@ pub(crate) async fn join(args: JoinArgs, socket: &Path) -> Result<()> {
     print(&format!("This node joined a swarm as a {}.\n", answer.role))?;
     if answer.unheard {
         eprintln!(
-            "WARNING: the managers have not received a heartbeat of this node yet. Until then, \
-             `swarmlet node ls` shows the node as Unknown, and later as Down. If this continues, \
-             run `swarmlet doctor`."
+            "WARNING: the managers have not received a heartbeat from this node yet. Until then, `swarmlet node ls` \
+             shows the node as Unknown, and later as Down. If this continues, run `swarmlet doctor`."
         );
     }
     if answer.role == "manager" {
@@ -237,8 +236,8 @@ pub(super) async fn request_leave(
     let left = call_within(LEAVE_DEADLINE, client.local().leave(request)).await?;
     for name in left.volumes {
         eprintln!(
-            "WARNING: the data of volume {name} is only on this host, and stays in its engine. Its tasks wait until \
-             the host joins again; `swarmlet volume move {name} NODE` can then move it."
+            "WARNING: the data of volume {name} is only on this host, and remains in Docker. Its tasks wait until the \
+             host joins again. To move the volume then, run `swarmlet volume move {name} NODE`."
         );
     }
     start::wait_for_end(socket, pid).await;

@@ -37,7 +37,7 @@ pub(crate) fn run(command: HostCommand, target: &Target) -> Result<ExitCode> {
     if let HostCommand::Doctor(args) = &command {
         match (args.is_for_this_machine(), target.hosts.first()) {
             (true, Some(host)) => bail!(
-                "--join and the daemon's options check this machine: log in to {host}, and run `swarmlet doctor` there"
+                "--join and the daemon flags only check the local machine: log in to {host}, and run `swarmlet doctor`"
             ),
             (true, None) => {}
             (false, _) => {

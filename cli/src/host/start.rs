@@ -111,7 +111,7 @@ fn warn_of_settings(flags: &DaemonFlags) {
 pub(super) fn how_to_listen_on(address: std::net::SocketAddr) -> String {
     if systemd_has_unit() {
         return format!(
-            "add SWARMLET_LISTEN_ADDR={address} to {}, run `systemctl restart {UNIT}`, repeat the command",
+            "add SWARMLET_LISTEN_ADDR={address} to {}, run `systemctl restart {UNIT}`, then repeat the command",
             settings::PATH
         );
     }
@@ -123,7 +123,7 @@ fn systemd_has_unit() -> bool {
 }
 
 fn spawn(socket: &Path, flags: &DaemonFlags) -> Result<(std::process::Child, PathBuf)> {
-    let program = std::env::current_exe().context("cannot find the path of this program")?;
+    let program = std::env::current_exe().context("cannot find the path of the swarmlet binary")?;
     let layout = flags.layout();
     layout.create()?;
     let path = layout.daemon_log();

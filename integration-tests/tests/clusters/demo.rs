@@ -18,7 +18,7 @@ fn check(host: &Host, variables: &[&str], expected: &str) -> Result<()> {
         .success()?;
     ensure!(said.contains(expected), "{said}");
     ensure!(
-        said.matches(" 10 host names answered").count() == 3,
+        said.matches(" 10 host names responded").count() == 3,
         "{said}"
     );
     ensure!(said.ends_with("Removed everything.\n"), "{said}");

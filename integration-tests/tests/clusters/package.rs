@@ -198,7 +198,7 @@ fn a_binary_installs_and_uninstalls_itself() {
         assert_eq!(output.code, Some(1), "{output:?}");
         assert!(output.stderr.contains(expected), "{output:?}");
     };
-    refused("/opt/swarmlet install", "systemd does not run");
+    refused("/opt/swarmlet install", "systemd is not running");
     machine.done("cp /opt/swarmlet /tmp/swarmlet").unwrap();
     refused(
         "setpriv --reuid 65534 --clear-groups /tmp/swarmlet install",
@@ -250,7 +250,10 @@ fn a_binary_installs_and_uninstalls_itself() {
     machine.has_shipped_capabilities().unwrap();
     machine.daemon_answers().unwrap();
 
-    refused("swarmlet uninstall --purge", "this node belongs to a swarm");
+    refused(
+        "swarmlet uninstall --purge",
+        "this node belongs to a cluster",
+    );
     let said = machine.done("swarmlet uninstall").unwrap();
     assert!(said.contains("Stopped and removed 2 tasks."), "{said}");
     machine.nothing_runs().unwrap();

@@ -122,7 +122,7 @@ pub(in crate::host) async fn run(name: &ClusterName, args: &JoinArgs, socket: &P
             Err(error) => format!("{error:#}"),
         };
         if begun.elapsed() + pause > args.wait_timeout {
-            let rest = joiner.offered.map_or("", |_| "; this host has made an empty cluster, which `swarmlet leave --force` discards");
+            let rest = joiner.offered.map_or("", |_| "; to discard the empty cluster that this host created, run `swarmlet leave --force`");
             bail!(
                 "cannot join the cluster {name} within {}: {reason}{rest}",
                 shown_duration(args.wait_timeout)
@@ -242,7 +242,7 @@ impl Joiner<'_> {
         let Some(to) = &self.args.backup_to else {
             return result;
         };
-        result.with_context(|| format!("there are no backups yet (remove the cause, then run `swarmlet cluster update --backup-to {to}`)"))
+        result.with_context(|| format!("there are no backups yet (fix the cause, then run `swarmlet cluster update --backup-to {to}`)"))
     }
 
     /// Completes the launch hook, if the instance's group has one.
@@ -277,7 +277,7 @@ impl Joiner<'_> {
         attempt()
             .await?
             .then_some(())
-            .context("the group does not wait for it")
+            .context("the Auto Scaling group is not waiting for this hook")
     }
 
     /// Offers an empty cluster, and returns the one that has won.
@@ -370,12 +370,13 @@ impl Joiner<'_> {
         }
         if terminated == all {
             return Some(anyhow!(
-                "all its managers were terminated. To get the services back, run `swarmlet cluster restore` on one \
-                 host. To start with an empty cluster, run `aws ssm delete-parameter --name {}`",
+                "all its managers were terminated: to restore the services on one host, run `swarmlet cluster \
+                 restore`; to start with an empty cluster, run `aws ssm delete-parameter --name {}`",
                 self.name.parameter()
             ));
         }
-        (terminated * 2 >= all).then(|| anyhow!("{terminated} of its {all} managers were terminated: run `swarmlet init --force-new-cluster` on a remaining one"))
+        (terminated * 2 >= all).then(|| anyhow!("{terminated} of its {all} managers were terminated: on a remaining manager, run `swarmlet init \
+             --force-new-cluster`"))
     }
 }
 

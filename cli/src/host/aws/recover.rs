@@ -100,8 +100,8 @@ pub(super) async fn store_key(name: &ClusterName, aws: &Aws, client: &Client) ->
     };
     stored.await.with_context(|| {
         format!(
-            "the cluster runs, but cannot return from a backup until its key is in the parameter {}, \
-             encrypted with the KMS key {} (see docs/guides/backups.md)",
+            "the cluster runs, but cannot be restored from a backup until its key is in the parameter {}, encrypted \
+             with the KMS key {} (see docs/guides/backups.md)",
             name.key_parameter(),
             name.kms_alias()
         )

@@ -26,7 +26,7 @@ pub(super) struct Image {
 impl Image {
     /// Chooses the image's name; the image is not in the engine yet.
     pub(super) fn new(host: &str) -> Result<Self> {
-        let docker = Docker::connect_with_host(host).context("cannot reach the Docker engine")?;
+        let docker = Docker::connect_with_host(host).context("cannot reach the Docker Engine")?;
         let tag = format!("swarmlet-demo-{}", std::process::id());
         Ok(Self {
             docker,
@@ -46,7 +46,7 @@ impl Image {
             "\n$ tar -c swarmlet | docker import --change 'ENTRYPOINT [\"/swarmlet\",\"whoami\"]' - {}\n",
             self.name
         ))?;
-        let own = std::env::current_exe().context("cannot find the path of this program")?;
+        let own = std::env::current_exe().context("cannot find the path of the swarmlet binary")?;
         let archive = program::pack(&own)
             .context("cannot make the image (try `swarmlet demo --runtime process`)")?;
         let libraries = format!("ENV LD_LIBRARY_PATH=/{LIBRARIES}");

@@ -42,7 +42,8 @@ impl Nodes {
             .with_context(|| format!("cannot create {}", dir.display()))?;
         Ok(Self {
             dir,
-            program: std::env::current_exe().context("cannot find the path of this program")?,
+            program: std::env::current_exe()
+                .context("cannot find the path of the swarmlet binary")?,
             runtime,
             cluster_port: free_port(2377)?,
             http_port: free_port(2378)?,

@@ -33,7 +33,7 @@ impl Counts {
         for (error, count) in &self.errors {
             let _ = writeln!(text, "    failed {count} times: {error}");
         }
-        let _ = writeln!(text, "    {} host names answered", self.answers.len());
+        let _ = writeln!(text, "    {} host names responded", self.answers.len());
         text
     }
 }
@@ -43,10 +43,7 @@ pub(super) async fn count(address: SocketAddr, requests: u32) -> Counts {
     let mut counts = Counts::default();
     for _ in 0..requests {
         let answer = tokio::time::timeout(DEADLINE, ask(address)).await;
-        match answer
-            .context("no answer in time")
-            .and_then(|answer| answer)
-        {
+        match answer.context("timed out").and_then(|answer| answer) {
             Ok(hostname) => *counts.answers.entry(hostname).or_default() += 1,
             Err(error) => *counts.errors.entry(format!("{error:#}")).or_default() += 1,
         }

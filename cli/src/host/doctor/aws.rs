@@ -28,7 +28,7 @@ pub(super) async fn look(case: &Case) -> Vec<Finding> {
             error.to_string()
         }
         Ok(_) => return findings,
-        Err(_) => "AWS does not answer".to_owned(),
+        Err(_) => "AWS is not responding".to_owned(),
     };
     findings.push(Finding::warning(
         SUBJECT,
@@ -58,7 +58,10 @@ pub(super) async fn backups(case: &Case, socket: &Path) -> Option<Vec<Finding>> 
         findings.push(Finding::warning("backups", found, remedy).elsewhere());
     }
     if matches!(key, Ok(Ok(None) | Err(AwsError::Denied { .. }))) {
-        let found = format!("{} is missing or denied", name.key_parameter());
+        let found = format!(
+            "{} is missing, or access to it is denied",
+            name.key_parameter()
+        );
         let remedy = "store the backup key in this SSM parameter, so that new hosts can restore the cluster (docs/guides/backups.md)";
         findings.push(Finding::warning("backups", found, remedy).elsewhere());
     }
@@ -104,7 +107,7 @@ async fn check(
         findings.push(Finding::problem(
             SUBJECT,
             format!(
-                "the SSM parameter {} leads new hosts to another cluster",
+                "the SSM parameter {} points new hosts to another cluster",
                 name.parameter()
             ),
             "leave this cluster and join again; or stop the other cluster and delete the parameter",
@@ -126,7 +129,9 @@ fn containers(instance: &str, hop_limit: Option<u8>) -> Finding {
     };
     Finding::warning(
         SUBJECT,
-        format!("{cause}: any container can use the IAM role of this host, and sign as the host"),
+        format!(
+            "{cause}: any container can use the IAM role of this host, and impersonate the host"
+        ),
         format!(
             "aws ec2 modify-instance-metadata-options --instance-id {instance} --http-tokens required \
              --http-put-response-hop-limit 1; change the launch template as well"

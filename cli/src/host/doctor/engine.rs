@@ -63,7 +63,7 @@ pub(super) async fn look(case: &Case) -> Vec<Finding> {
             return findings;
         }
         Ok(Err(error)) => error.to_string(),
-        Err(_) => format!("no answer within {} s", DEADLINE.as_secs()),
+        Err(_) => format!("no response within {} s", DEADLINE.as_secs()),
     };
     // The same text as the problem that the daemon reports some seconds later.
     let host = case.settings.stored.node_name();
@@ -86,9 +86,9 @@ fn snap(storage: &[PathBuf]) -> Option<Finding> {
 fn dropped_packets() -> Finding {
     Finding::warning(
         "firewall",
-        "the chain FORWARD of iptables has the policy DROP and lacks Docker's rules: containers do not reach \
+        "the iptables FORWARD chain has the policy DROP, and Docker's rules are missing: containers cannot reach \
          other hosts or the internet directly",
-        "restart Docker; with its firewall backend nftables, run `iptables -P FORWARD ACCEPT` and restrict \
+        "restart Docker; if Docker uses the nftables firewall backend, run `iptables -P FORWARD ACCEPT` and restrict \
          forwarding with nftables",
     )
 }
@@ -122,7 +122,7 @@ fn judge(need: Need, version: Result<&str, &str>) -> Finding {
 fn remedy(reason: &str, otherwise: &'static str) -> &'static str {
     // The client's errors contain the system's message but not its code.
     match reason.contains("Permission denied") {
-        true => "run the command as root or as a member of the engine's group (docker)",
+        true => "run the command as root or as a member of the group docker",
         false => otherwise,
     }
 }

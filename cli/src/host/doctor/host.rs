@@ -73,7 +73,7 @@ pub(super) fn look(case: &Case, daemon_runs: bool) -> Vec<Finding> {
 fn docker_swarm(swarm: &DockerSwarm) -> Finding {
     let found = match Vec::from_iter(swarm.published.iter().map(ToString::to_string)).join(", ").as_str() {
         "" => "runs on this host too; its published ports, which `docker service ls` shows, are not free".to_owned(),
-        ports => format!("runs on this host too, and publishes {ports}: give swarmlet's services other ports"),
+        ports => format!("runs on this host too, and publishes {ports}: use other ports for swarmlet's services"),
     };
     Finding::ok("Docker Swarm", found)
 }
@@ -276,7 +276,7 @@ fn control_groups(root: &Path) -> Finding {
             Finding::warning(
                 SUBJECT,
                 format!(
-                    "version 2 without {}: such limits of tasks have no effect",
+                    "version 2 without {}: these resource limits of tasks have no effect",
                     missing.join(", ")
                 ),
                 "enable them on the kernel's command line (cgroup_enable=)",
@@ -285,7 +285,7 @@ fn control_groups(root: &Path) -> Finding {
         Err(_) if root.join("memory").is_dir() => Finding::ok(SUBJECT, "version 1"),
         Err(_) => Finding::warning(
             SUBJECT,
-            "none: limits of tasks have no effect",
+            "none: resource limits of tasks have no effect",
             "mount the control groups (mount -t cgroup2 none /sys/fs/cgroup)",
         ),
     }

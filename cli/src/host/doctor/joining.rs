@@ -56,9 +56,8 @@ pub(super) async fn look(
         (Some(address), Some(token)) => findings.extend(ask(case, address, token).await),
         (Some(_), None) => findings.push(Finding::warning(
             "token",
-            "no token given: the clocks and the access of the managers to this host's ports were \
-             not checked",
-            "add --token-file with the token that `swarmlet join-token worker` prints on a manager",
+            "no token was passed, so the clock and the managers' access to this host's ports were not checked",
+            "pass the join token with --token-file; to print the token on a manager, run `swarmlet join-token worker`",
         )),
         (None, _) => {}
     }
@@ -99,7 +98,7 @@ async fn ask(case: &Case, address: SocketAddr, token: &JoinToken) -> Vec<Finding
         Ok(channel) => channel,
         Err(error) => {
             let remedy = match error {
-                JoinError::WrongDigest { .. } => "use a token that a manager of that swarm prints",
+                JoinError::WrongDigest { .. } => "use a join token from a manager of that cluster",
                 _ => "check that this is the address of a swarmlet manager",
             };
             return vec![Finding::problem("token", error.to_string(), remedy)];
@@ -134,7 +133,7 @@ async fn ask(case: &Case, address: SocketAddr, token: &JoinToken) -> Vec<Finding
                 }
                 _ => (
                     "token",
-                    "print a valid token on a manager (swarmlet join-token worker)",
+                    "to print a valid token on a manager, run `swarmlet join-token worker`",
                 ),
             };
             return vec![Finding::problem(subject, status.message(), remedy)];

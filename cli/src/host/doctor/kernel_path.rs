@@ -58,7 +58,7 @@ fn finding(what: &str, forwarding: &Forwarding, more: usize) -> Finding {
     } = forwarding;
     let others = match more {
         0 => String::new(),
-        _ => format!(", like {more} more in `swarmlet lb status`"),
+        _ => format!(" (and {more} more, listed in `swarmlet lb status`)"),
     };
     let found = match path {
         Path::Kernel => format!("{what} uses the kernel path"),
@@ -113,7 +113,7 @@ mod tests {
             ),
             (
                 Level::Warning,
-                "port 80 of service one uses the proxy, like 1 more in `swarmlet lb status`: closed",
+                "port 80 of service one uses the proxy (and 1 more, listed in `swarmlet lb status`): closed",
             ),
             (Level::Ok, "port 80 of service too uses the kernel path"),
             (

@@ -93,7 +93,7 @@ fn address(case: &Case) -> Option<Finding> {
         "" => Ok(case.record.as_ref()?.advertise),
         requested => advertise(requested, case.settings.stored.listen, None),
     };
-    let remedy = "name an interface or a network with one address of this host";
+    let remedy = "specify an interface or a network that matches exactly one address of this host";
     match own {
         Ok(own) => exposure(own.ip()).map(|(risk, cure)| Finding::warning("address", risk, cure)),
         Err(error) => Some(Finding::problem("address", format!("{error:#}"), remedy)),

@@ -113,7 +113,7 @@ pub(super) async fn absent(case: &Case, socket: &Path) -> Vec<Finding> {
         return vec![Finding::problem(
             DAEMON,
             format!(
-                "this host is a node of a swarm, but no daemon responds at {}",
+                "this host is a node of a cluster, but no daemon responds at {}",
                 socket.display()
             ),
             "start the daemon (systemctl start swarmlet, or `swarmlet daemon`); tasks continue to \
@@ -274,8 +274,8 @@ fn expelled(reason: &str) -> Finding {
     Finding::problem(
         "node",
         reason,
-        "run `swarmlet leave --force` on this host, then `swarmlet join` (`swarmlet join-token` on a \
-         manager prints the command)",
+        "on this host, run `swarmlet leave --force`; join the cluster again; to print the join command on a manager, \
+         run `swarmlet join-token worker`",
     )
 }
 
@@ -291,9 +291,9 @@ fn no_managers(reason: &str) -> Finding {
 fn no_leader() -> Finding {
     Finding::problem(
         "quorum",
-        "this manager finds no leader, so it accepts no changes; tasks continue to run",
-        "start or reconnect managers until more than half of them work together; if the others are lost \
-         for ever, run `swarmlet init --force-new-cluster` on one manager",
+        "this manager cannot find a leader, so it accepts no changes; tasks continue to run",
+        "start or reconnect managers until more than half of them can reach each other; if the others are permanently \
+         lost, choose one manager and run `swarmlet init --force-new-cluster`",
     )
 }
 

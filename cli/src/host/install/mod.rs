@@ -26,7 +26,7 @@ use place::Change;
 /// An error for the user.
 pub(crate) async fn install(args: &InstallArgs) -> Result<()> {
     let files = Files::of_this_machine();
-    let own = std::env::current_exe().context("cannot find the path of this program")?;
+    let own = std::env::current_exe().context("cannot find the path of the swarmlet binary")?;
     let program = files.program_for(&own);
     if args.print {
         return print(&files.describe(&program)).map_err(Into::into);
@@ -41,8 +41,8 @@ pub(crate) async fn install(args: &InstallArgs) -> Result<()> {
     }
     if !systemd::runs() {
         bail!(
-            "systemd does not run on this machine: run `{} daemon` with your own service manager, \
-             or use `swarmlet init` and `swarmlet join`, which start the daemon if none is running",
+            "systemd is not running on this machine: run `{} daemon` with your own service manager, or use `swarmlet \
+             init` and `swarmlet join`, which start the daemon if none is running",
             own.display()
         );
     }
@@ -108,8 +108,8 @@ pub(crate) async fn uninstall(args: &UninstallArgs) -> Result<()> {
     let layout = layout(&files)?;
     if args.purge && !args.force && layout.root().is_dir() && layout.load()?.is_some() {
         bail!(
-            "this node belongs to a swarm, and --purge deletes the node's state: run `swarmlet \
-             leave` first, or use --force to ignore this message"
+            "this node belongs to a cluster, and --purge deletes the node's state: run `swarmlet leave`; to purge \
+             anyway, pass --force"
         );
     }
     if installed.is_some() && systemd::runs() {

@@ -186,7 +186,7 @@ impl Managers {
         }
         let report = self.run(node, "doctor").stdout;
         assert!(
-            report.contains("finds no leader") && !report.contains("the leader"),
+            report.contains("cannot find a leader") && !report.contains("the leader"),
             "{report}"
         );
         self.check_rows(node);

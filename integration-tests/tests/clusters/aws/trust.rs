@@ -123,7 +123,7 @@ fn a_manager_that_vanishes_is_replaced_and_an_empty_group_says_what_to_do() {
     fleet.launch(0, 'a');
     check_failed(
         &fleet.run(0, ONCE),
-        "all its managers were terminated. To get the services back",
+        "all its managers were terminated: to restore the services",
     );
 
     // A backup: the disk of a manager, on a new instance with another address.
