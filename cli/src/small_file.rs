@@ -11,7 +11,7 @@ pub(crate) const MAX_BYTES: u64 = 16 << 20;
 
 pub(crate) fn text(path: impl AsRef<Path>) -> io::Result<String> {
     let text = String::from_utf8(bytes(File::open(path)?)?);
-    text.map_err(|_| io::Error::other("it has another encoding: save it as UTF-8"))
+    text.map_err(|_| io::Error::other("it is not UTF-8: save it as UTF-8"))
 }
 
 /// Reads a token or a key. `name` says which, for the error.

@@ -74,7 +74,9 @@ pub(crate) fn service_spec(args: &CreateArgs) -> Result<ServiceSpec> {
     };
     // An unset shell variable must not start the job at once.
     if edit.set.triggers.schedule.as_deref() == Some("") {
-        bail!("--schedule is empty: give an expression such as '30 2 * * *', or --manual-trigger");
+        bail!(
+            "--schedule is empty: pass a cron expression such as '30 2 * * *', or use --manual-trigger"
+        );
     }
     edit.apply(&mut spec)?;
     spec.normalize();

@@ -83,7 +83,7 @@ pub(crate) fn has_piped_input() -> bool {
 
 /// Asks for a yes. The end of the input means no.
 pub(crate) fn confirmed() -> io::Result<bool> {
-    eprint!("Type yes to continue (--yes answers in advance): ");
+    eprint!("Type yes to continue (--yes skips this prompt): ");
     let mut answer = String::new();
     if io::stdin().read_line(&mut answer)? == 0 {
         eprintln!();

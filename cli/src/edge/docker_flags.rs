@@ -23,8 +23,8 @@ const STACK: &[&str] = &[
     "stack services",
 ];
 const ADDRESSES: Effect = Note("swarmlet chooses the addresses in a subnet");
-const SWAP: Effect = Note("the engine's default applies");
-const LOCAL_NETWORK: Effect = Refusal("create a network of one host with `docker network create`");
+const SWAP: Effect = Note("Docker's default applies");
+const LOCAL_NETWORK: Effect = Refusal("create a single-host network with `docker network create`");
 
 /// The commands, the flag, the value that asks for nothing new, and the effect of any other value. A flag is written as
 /// `SHORT,LONG`, with `=` at its end if it needs a value.
@@ -42,7 +42,7 @@ const FLAGS: &[(&[&str], &str, &str, Effect)] = &[
     (NETWORK, "attachable", "false", Note("`docker run` cannot join the network; use `swarmlet run`")),
     (NETWORK, "aux-address=", "", Refusal("choose a --subnet without these addresses")),
     (NETWORK, "gateway=", "", ADDRESSES),
-    (NETWORK, "ip-range=", "", Refusal("give the range as --subnet")),
+    (NETWORK, "ip-range=", "", Refusal("pass the range as --subnet")),
     (NETWORK, "config-from=", "", LOCAL_NETWORK),
     (NETWORK, "config-only", "false", LOCAL_NETWORK),
     (NETWORK, "scope=", "swarm", LOCAL_NETWORK),
@@ -162,7 +162,7 @@ mod tests {
         check(
             "network create --scope local back",
             Err(
-                "error: swarmlet does not support --scope=local of Docker Swarm: create a network of one host with `docker network create` (see --help)",
+                "error: swarmlet does not support --scope=local of Docker Swarm: create a single-host network with `docker network create` (see --help)",
             ),
         );
     }

@@ -29,7 +29,7 @@ const INSTEAD: &[(&str, &[&str], &str)] = &[
     (
         "",
         &["container"],
-        "use `swarmlet service` for all containers of a service, and `swarmlet exec` for one",
+        "use `swarmlet service` for all containers of a service; for one container, use `swarmlet exec`",
     ),
     (
         "",
@@ -41,7 +41,7 @@ const INSTEAD: &[(&str, &[&str], &str)] = &[
         &[
             "commit", "diff", "export", "pause", "port", "rename", "unpause", "wait",
         ],
-        "run `docker {command}` on the node of the container, which `swarmlet service ps` shows",
+        "run `docker {command}` on the node of the container; to find the node, run `swarmlet service ps SERVICE`",
     ),
     (
         "",
@@ -96,7 +96,7 @@ const INSTEAD: &[(&str, &[&str], &str)] = &[
     (
         "stack",
         &["start", "stop"],
-        "use `swarmlet service scale SERVICE=0` to stop a service, and `swarmlet stack deploy` to start all",
+        "to stop a service, use `swarmlet service scale SERVICE=0`; to start all services, use `swarmlet stack deploy`",
     ),
     (
         "volume",
@@ -106,7 +106,7 @@ const INSTEAD: &[(&str, &[&str], &str)] = &[
     (
         "volume",
         &["prune", "update"],
-        "run `docker volume {command}` on the node that has the data, which `swarmlet volume ls` shows",
+        "run `docker volume {command}` on the node that has the data; to find the node, run `swarmlet volume ls`",
     ),
 ];
 

@@ -72,7 +72,7 @@ fn misplaced(error: &clap::Error) -> Option<String> {
     let flag = named(error, ContextKind::InvalidArg)?;
     let is_host = flag.split('=').next() == Some("--host") || flag == "-H";
     (error.kind() == ErrorKind::UnknownArgument && is_host).then(|| {
-        "error: --host comes before the command: swarmlet --host ssh://USER@HOST COMMAND".to_owned()
+        "error: --host must come before the command, as in `swarmlet --host ssh://USER@HOST node ls`".to_owned()
     })
 }
 
@@ -252,7 +252,7 @@ mod tests {
         for line in ["swarmlet node ls --host ssh://h", "swarmlet node ls -H h"] {
             check(
                 line,
-                "error: --host comes before the command: swarmlet --host",
+                "error: --host must come before the command, as in `swarmlet --host",
             );
         }
         check(

@@ -194,7 +194,7 @@ fn listener_rows(
         }
     }
     if listener.panicking {
-        state.push_str("; too few endpoints answer, all are used");
+        state.push_str("; too few endpoints respond, so all are used");
     }
     let is_range = range.is_some();
     let mut rows = vec![row(
@@ -450,13 +450,13 @@ Process 99 (version 1.2.3, started about a minute ago) finishes its connections:
 Limits: 15324 connections, 268MB buffered (1.2kB now); per source 100 connections; idle 15m0s
 Access log: /var/log/lb.log (json), 3 dropped; cannot write: No space left on device
 
-PORT           SERVICE   ENDPOINT       ADDRESS          STATE                                                          ACTIVE   TOTAL   IN      OUT     FAILED   CONNECT P50/P99
-80             ng                                        listening, 7 refused; too few endpoints answer, all are used   2        1000    123kB   7.8MB   2        -/-
-                         0123456789ab   10.0.0.1:20000   ready about a minute                                           1        1000    123kB   7.8MB   2        250us/2.5ms
-                         b              10.0.0.1:20000   ejected about a minute (connection refused)                    1        1000    123kB   7.8MB   2        250us/2.5ms
-                         gone           10.0.0.9:20000   removed                                                        1
-127.0.0.1:81   ng                                        not bound: another program listens there, 7 refused, 1 shed    2        1000    123kB   7.8MB   2        -/-
-99                       gone           10.0.0.9:20000   removed                                                        1
+PORT           SERVICE   ENDPOINT       ADDRESS          STATE                                                              ACTIVE   TOTAL   IN      OUT     FAILED   CONNECT P50/P99
+80             ng                                        listening, 7 refused; too few endpoints respond, so all are used   2        1000    123kB   7.8MB   2        -/-
+                         0123456789ab   10.0.0.1:20000   ready about a minute                                               1        1000    123kB   7.8MB   2        250us/2.5ms
+                         b              10.0.0.1:20000   ejected about a minute (connection refused)                        1        1000    123kB   7.8MB   2        250us/2.5ms
+                         gone           10.0.0.9:20000   removed                                                            1
+127.0.0.1:81   ng                                        not bound: another program listens there, 7 refused, 1 shed        2        1000    123kB   7.8MB   2        -/-
+99                       gone           10.0.0.9:20000   removed                                                            1
 
 Avoided between containers:
 SERVICE   ENDPOINT   REASON

@@ -71,7 +71,8 @@ impl CertificateRow {
         let name = &self.name;
         match (&self.error, self.next_order_at, self.expires_at) {
             (Some(error), Some(next), _) => Some(format!(
-                "no {}certificate for {name}: {error}. The next attempt is {}; `swarmlet certificate renew {name}` tries at once",
+                "no {}certificate for {name}: {error}. The next attempt is {}; to retry now, run `swarmlet \
+                 certificate renew {name}`",
                 if self.valid { "new " } else { "" },
                 self.when(next.max(self.now))
             )),
@@ -191,7 +192,7 @@ mod tests {
         );
         (view.error, view.renew_at_ms) = (Some("no".to_owned()), day(11));
         let problem = "no new certificate for a.example: no. The next attempt is in 24 hours; \
-                       `swarmlet certificate renew a.example` tries at once";
+                       to retry now, run `swarmlet certificate renew a.example`";
         check(
             view.clone(),
             "letsencrypt|valid|in 90 days|in 24 hours|no",

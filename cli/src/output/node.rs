@@ -177,7 +177,7 @@ pub(crate) fn pretty_node(node: &Node, manager_status: &str, now: Timestamp) -> 
     line(" Runtime:", &description.runtime.to_string());
     if description.runtime == RuntimeKind::Docker {
         let version = match description.engine_version.as_str() {
-            "" => "unknown (the engine is unavailable)",
+            "" => "unknown (Docker is unavailable)",
             version => version,
         };
         line(" Version:", version);

@@ -50,7 +50,7 @@ fn string(text: impl Into<Arc<str>>) -> Value {
 
 fn argument(args: &[Value], position: usize) -> Result<&Value> {
     args.get(position).ok_or_else(|| {
-        TemplateError::Exec(format!("a function lacks its argument {}", position + 1))
+        TemplateError::Exec(format!("a function is missing argument {}", position + 1))
     })
 }
 

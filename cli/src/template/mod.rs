@@ -112,7 +112,8 @@ impl Template {
         let result = self
             .run(&template, docker)
             .or_else(|error| self.run(&template, own.clone()).map_err(|_| error));
-        result.map_err(|error| explain(&error, "the command without --format shows the fields"))
+        result
+            .map_err(|error| explain(&error, "run the command without --format to see the fields"))
     }
 
     /// The lines of a list. `header` has the title of a field's column.

@@ -72,7 +72,7 @@ fn a_misspelt_field_is_an_error() {
     check(
         "{{.Name}}",
         Err(
-            "invalid --format: there is no field Name: the command without --format shows the fields",
+            "invalid --format: there is no field Name: run the command without --format to see the fields",
         ),
     );
     assert!(Template::new("{{.Name").is_err());

@@ -15,7 +15,7 @@ use super::memory;
 pub(crate) fn mount(text: &str) -> Result<Mount, String> {
     if !text.contains('=') {
         return Err(format!(
-            "invalid mount {text}: the short form is not supported, write type=bind,source=/path,target=/path"
+            "invalid mount {text}: the short form is not supported: use type=bind,source=/path,target=/path"
         ));
     }
     let mut mount = Mount {
@@ -122,7 +122,7 @@ fn add(map: &mut BTreeMap<String, String>, pair: &str) {
 /// The alternative to a mount option that only Docker supports.
 fn of_docker(key: &str) -> Option<&'static str> {
     Some(match key {
-        "consistency" => "remove the option, it has no effect on Linux",
+        "consistency" => "remove the option, which has no effect on Linux",
         "image-subpath" => "put the files into the image that the service runs",
         _ => return None,
     })
@@ -211,7 +211,7 @@ mod tests {
         for (text, expected) in [
             (
                 "/srv:/data",
-                "invalid mount /srv:/data: the short form is not supported, write type=bind,source=/path,target=/path",
+                "invalid mount /srv:/data: the short form is not supported: use type=bind,source=/path,target=/path",
             ),
             ("type=bind,source=/srv", "target is required"),
             (
@@ -236,7 +236,7 @@ mod tests {
             ),
             (
                 "type=bind,source=/s,target=/n,CONSISTENCY=cached",
-                "swarmlet does not support consistency for mounts: remove the option, it has no \
+                "swarmlet does not support consistency for mounts: remove the option, which has no \
                  effect on Linux",
             ),
             (

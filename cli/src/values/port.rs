@@ -70,15 +70,20 @@ fn either_form(text: &str) -> Result<(PortSpec, Numbers<'_>), String> {
 pub(crate) fn publish_help() -> String {
     let routes: Vec<String> = RouteOption::ALL.iter().map(|row| row.usage()).collect();
     format!(
-        "Publish a port: PUBLISHED:TARGET, such as 8080:80 or 53:53/udp, or only TARGET for a free port in \
-         30000-32767\n\n\
-         Both can be ranges, such as 9000-9009:9000-9009. Long form: published=8080,target=80,protocol=tcp,mode=ingress|host. Options for both forms, as in \
-         443:8080,tls=shop.example.com: tls=NAME[,NAME…] (HTTPS, with certificates from Let's Encrypt, whose terms you \
-         accept by this), cert=SECRET (your own certificate instead), raw (TLS without HTTP), host=NAME[,NAME…] (plain \
-         HTTP for these names), path=/PREFIX (only requests below this path), {}, proxy-protocol=v1|v2 (send the address \
-         of the client to the task), accept-proxy=NETWORK, repeatable (require a PROXY header from clients in this \
-         network) and forward=kernel (forward plain TCP in the kernel, past the host's firewall)",
-        routes.join(", ")
+        "Publish a port, such as 8080:80 (PUBLISHED:TARGET) or 53:53/udp\n\n\
+         TARGET alone publishes a free port in 30000-32767. Both ports can be ranges, such as 9000-9009:9000-9009. \
+         The long form is published=8080,target=80,protocol=tcp,mode=ingress|host.\n\n\
+         Both forms accept the following options after a comma, as in 443:8080,tls=shop.example.com.\n\n\
+         tls=NAME[,NAME…] (serve HTTPS with certificates from Let's Encrypt; using it accepts their terms)\n\n\
+         cert=SECRET (use your own certificate instead)\n\n\
+         raw (TLS without HTTP)\n\n\
+         host=NAME[,NAME…] (serve plain HTTP for these host names)\n\n\
+         path=/PREFIX (route only requests below this path)\n\n\
+         {}\n\n\
+         proxy-protocol=v1|v2 (send the client's address to the task)\n\n\
+         accept-proxy=NETWORK, repeatable (require a PROXY header from clients in this network)\n\n\
+         forward=kernel (forward plain TCP in the kernel, bypassing the host's firewall)",
+        routes.join("\n\n")
     )
 }
 
@@ -196,7 +201,8 @@ fn fields(text: &str) -> Result<Vec<(String, &str)>, String> {
                 // Otherwise a mistyped option would become a name.
                 if !field.contains('.') {
                     return Err(format!(
-                        "invalid field: {field}: expected strip-path or KEY=VALUE; for a further name without a dot, write host={field}"
+                        "invalid field: {field}: expected strip-path or KEY=VALUE; for another host name without a \
+                         dot, write host={field}"
                     ));
                 }
                 ("host", field)
@@ -248,7 +254,7 @@ fn route_option(route: &mut Option<PortRoute>, key: &str, value: &str) -> Result
             let hosts = &mut route.get_or_insert_default().hosts;
             hosts.push(value.trim().to_owned());
         }
-        ("path", "") => return Err("empty path: expected one such as /api, or /".to_owned()),
+        ("path", "") => return Err("empty path: expected a path such as /api, or /".to_owned()),
         ("path", _) => {
             let path = &mut route.get_or_insert_default().path;
             if !path.is_empty() {
@@ -545,13 +551,16 @@ mod tests {
             ),
             (
                 "80:80,host=a.test,strippath",
-                "invalid field: strippath: expected strip-path or KEY=VALUE; for a further name without a dot, write host=strippath",
+                "invalid field: strippath: expected strip-path or KEY=VALUE; for another host name without a dot, write host=strippath",
             ),
             (
                 "80:80,forward=kernal",
                 "invalid forward value \"kernal\": expected kernel or proxy, or auto for a network",
             ),
-            ("80:80,path=", "empty path: expected one such as /api, or /"),
+            (
+                "80:80,path=",
+                "empty path: expected a path such as /api, or /",
+            ),
             ("80:80,", "invalid field: : expected KEY=VALUE"),
             (
                 "target=80,foo=1",

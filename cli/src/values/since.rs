@@ -21,7 +21,7 @@ pub(crate) fn since(text: &str) -> Result<Since, String> {
         return Ok(Since::Entry(index));
     }
     moment(text).map(Since::Time).map_err(|_| {
-        format!("invalid beginning {text:?}: expected 42m, 2026-11-23T12:00:00Z or a log index")
+        format!("invalid time {text:?}: expected 42m, 2026-11-23T12:00:00Z or a log index")
     })
 }
 
@@ -38,7 +38,7 @@ mod tests {
         assert_eq!(
             since("soon"),
             Err(
-                "invalid beginning \"soon\": expected 42m, 2026-11-23T12:00:00Z or a log index"
+                "invalid time \"soon\": expected 42m, 2026-11-23T12:00:00Z or a log index"
                     .to_owned()
             )
         );

@@ -18,7 +18,7 @@ pub(super) fn of(task: &Task, node: Option<&Node>, now: Timestamp) -> Vec<String
         let state = task.status.state;
         return vec![match node.status.state {
             NodeState::Down => format!("its node is down; was {state}"),
-            _ => format!("its node does not answer; was {state}"),
+            _ => format!("its node is unreachable; was {state}"),
         }];
     }
     let error = task.status.error.clone();

@@ -46,7 +46,7 @@ fn a_closed_port_is_shown_once_the_task_has_had_time() {
 fn a_task_on_a_lost_node_does_not_run() {
     let error = "its node is down; was running";
     check(NodeState::Down, closed, "Lost 10 seconds ago", error);
-    let error = "its node does not answer; was running";
+    let error = "its node is unreachable; was running";
     check(NodeState::Unknown, closed, "Lost 10 seconds ago", error);
     let ended = |task: &mut Task| task.status.state = TaskState::Complete;
     check(NodeState::Down, ended, "Complete 16 seconds ago", "");

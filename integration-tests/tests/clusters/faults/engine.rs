@@ -73,7 +73,7 @@ fn an_engine_that_hangs_or_is_killed_costs_no_task_elsewhere() {
         .swarmlet(&["node", "inspect", "--pretty", host.name()])
         .unwrap();
     assert!(
-        inspected.contains("unknown (the engine is unavailable)"),
+        inspected.contains("unknown (Docker is unavailable)"),
         "{inspected}"
     );
     thread::sleep(PATIENCE.saturating_sub(moment.elapsed()));
