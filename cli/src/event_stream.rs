@@ -63,7 +63,7 @@ impl EventStream {
                     return Ok(Some(message));
                 }
                 Ok(None) if !self.request.follow => return Ok(None),
-                Ok(None) => Status::unavailable("the daemon ended the stream"),
+                Ok(None) => Status::unavailable("the daemon closed the stream"),
                 Err(status) => status,
             };
             self.resume(error).await?;

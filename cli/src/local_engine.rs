@@ -25,7 +25,8 @@ impl LocalEngine {
     pub(crate) fn new(host: Option<&str>, timeout: Duration) -> Result<Self> {
         let host = host.filter(|host| !host.is_empty()).unwrap_or(DEFAULT_HOST);
         let socket = host.strip_prefix("unix://").with_context(|| {
-            format!("DOCKER_HOST is {host}, but the command reads a local engine: run it on a manager of Docker Swarm")
+            format!("DOCKER_HOST is {host}, but this command only reads a local Docker Engine: run it on a manager of \
+                 Docker Swarm")
         })?;
         Ok(Self {
             socket: socket.to_owned(),
@@ -37,26 +38,27 @@ impl LocalEngine {
     /// The engine does not answer, refuses the request, or is swarmlet's own socket.
     pub(crate) fn get(&self, path: &str) -> Result<Value> {
         let response = self.exchange(path).with_context(|| {
-            format!("cannot read the Docker engine at {} (run the command as root, on a manager of Docker Swarm)", self.socket)
+            format!("cannot read the Docker Engine at {} (run the command as root, on a manager of Docker Swarm)", self.socket)
         })?;
         let (head, body) = response
             .split_once("\r\n\r\n")
-            .context("the Docker engine's answer is incomplete")?;
+            .context("the response from Docker is incomplete")?;
         ensure!(
             !head.to_ascii_lowercase().contains("\nserver: swarmlet/"),
-            "{} is swarmlet's socket: set DOCKER_HOST to that of the Docker engine, or unset it",
+            "{} is swarmlet's socket: set DOCKER_HOST to Docker's socket, or unset it",
             self.socket
         );
         let json: Value = serde_json::from_str(body)
-            .with_context(|| format!("the Docker engine's answer for {path} is no JSON"))?;
+            .with_context(|| format!("Docker's response for {path} is not JSON"))?;
         match head.split(' ').nth(1) {
             Some("200") => Ok(json),
             Some("503") => anyhow::bail!(
-                "the engine at {} is no manager of Docker Swarm, or has no quorum: run the command where `docker service ls` works",
+                "Docker at {} is not a manager of Docker Swarm, or has no quorum: run the command where `docker \
+                 service ls` works",
                 self.socket
             ),
             _ => anyhow::bail!(
-                "the Docker engine refuses {path}: {}",
+                "Docker rejected the request for {path}: {}",
                 json["message"].as_str().unwrap_or(body)
             ),
         }

@@ -30,7 +30,7 @@ pub(crate) async fn run(mut args: EventsArgs, target: &Target) -> Result<()> {
     if names.is_empty() {
         ensure!(
             !args.project.is_given(),
-            "-p and --env-file only choose the stack of a service: add --filter service=NAME"
+            "-p and --env-file only apply to a service or task filter: add --filter service=NAME"
         );
     } else {
         name::complete(
@@ -77,7 +77,7 @@ fn write(text: &str) -> io::Result<()> {
 
 fn note(missing: v1::MissingEvents) -> String {
     format!(
-        "NOTE: this manager keeps no events up to log index {} ({}). Other managers may have them.",
+        "NOTE: this manager no longer has the events up to log index {} ({}). Other managers may have them.",
         missing.index,
         Timestamp(missing.at_ms)
     )

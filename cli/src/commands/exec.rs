@@ -84,7 +84,7 @@ impl Wiring {
     /// Refuses a terminal whose keys cannot be read.
     pub(super) fn check(self) -> Result<()> {
         if self.tty && self.interactive && !terminal::is_input() {
-            bail!("the input device is not a TTY: leave out --tty (-t)");
+            bail!("the input device is not a TTY: remove --tty (-t)");
         }
         Ok(())
     }
@@ -201,7 +201,7 @@ async fn show(output: &mut Streaming<v1::ExecOutput>, tty: bool) -> Result<ExitC
     loop {
         let message = output.message().await;
         let Some(message) = message.map_err(|status| status_error(&status))? else {
-            let reason = "it ended without the exit code of the command".to_owned();
+            let reason = "it closed before the command's exit code arrived".to_owned();
             return Err(ClientError::Broken(reason).into());
         };
         let written = match message.kind {

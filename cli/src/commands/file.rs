@@ -91,7 +91,7 @@ fn content(kind: FileKind, file: Option<&Path>) -> Result<Vec<u8>> {
             read.with_context(|| format!("cannot read {}", path.display()))?;
         }
         None if file.is_none() && io::stdin().is_terminal() => {
-            bail!("name a file with the value, or - to type the value")
+            bail!("no value was provided: specify a file, or - to type the value")
         }
         None => {
             let read = io::stdin().lock().take(limit).read_to_end(&mut content);

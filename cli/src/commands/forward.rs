@@ -68,7 +68,7 @@ pub(crate) async fn run(mut args: ForwardArgs, target: &Target) -> Result<()> {
         let listener = match TcpListener::bind((Ipv4Addr::LOCALHOST, local)).await {
             Ok(listener) => listener,
             Err(error) => bail!(
-                "cannot listen on 127.0.0.1:{local} ({}): take a free port with `swarmlet forward {} 0:{remote}`",
+                "cannot listen on 127.0.0.1:{local} ({}): to use any free port, run `swarmlet forward {} 0:{remote}`",
                 error.kind(),
                 args.target
             ),

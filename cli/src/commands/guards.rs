@@ -102,7 +102,10 @@ pub(super) async fn wait_for_nodes(
     let limit = flags.wait_timeout.unwrap_or(DELIVER_WITHIN);
     let (began, _wait) = (
         Instant::now(),
-        Wait::at_most(limit, "all nodes to get the guards"),
+        Wait::at_most(
+            limit,
+            "all nodes to apply the route guards (passwords and IP allowlists)",
+        ),
     );
     let mut interrupted = std::pin::pin!(tokio::signal::ctrl_c());
     let mut answer = loop {
@@ -124,7 +127,7 @@ pub(super) async fn wait_for_nodes(
     let reason = answer.lacking_guards.remove(0);
     let mut advice = answer.lacking_guards;
     advice.push(
-        "The change stays in force on the other nodes. To check again, deploy the same files, or run `swarmlet service \
+        "The change is in effect on the other nodes. To check again, deploy the same files, or run `swarmlet service \
          update SERVICE` without options."
             .to_owned(),
     );

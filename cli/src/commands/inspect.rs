@@ -99,6 +99,6 @@ fn find<'a>(name: &str, all: &'a [Candidate]) -> Result<&'a Candidate> {
         [] => bail!(
             "no service, task, node or network is named {name:?}: for a container, run `docker inspect` on its host"
         ),
-        _ => bail!("several ids begin with {name}: give more of the id"),
+        _ => bail!("several ids begin with {name}: specify a longer prefix"),
     }
 }

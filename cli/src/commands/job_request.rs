@@ -58,7 +58,8 @@ pub(super) async fn run(job: &Service, client: &Client) -> Result<ExitCode> {
     let name = &job.spec.name;
     if let Some(active) = job.runs.active() {
         bail!(
-            "run {} of job {name} has not ended: wait for it, or queue a run with `swarmlet service update --force {name}`",
+            "run {} of job {name} is still active: wait for it to finish; to queue another run, use `swarmlet service \
+             update --force {name}`",
             active.number
         );
     }
@@ -119,7 +120,7 @@ async fn follow(before: &Service, client: &Client) -> Result<(JobRun, Vec<Task>)
         for task in &tasks {
             if task.status.container.is_none() {
                 if let Some(error) = task.status.error.as_ref().filter(|_| task.is_live()) {
-                    tell(format!("task {} waits: {error}", task.name()));
+                    tell(format!("task {} is waiting: {error}", task.name()));
                 }
             } else if shown.insert(task.id.clone()) {
                 wait = None;

@@ -20,7 +20,7 @@ pub(super) async fn runs(args: &ServiceRunsArgs, client: &Client) -> Result<()> 
     let name = &service.spec.name;
     ensure!(
         service.spec.is_triggered(),
-        "service {name} has no schedule or manual trigger: `swarmlet service ps {name}` lists its tasks"
+        "service {name} has no schedule or manual trigger: to list its tasks, run `swarmlet service ps {name}`"
     );
     let tasks = client.tasks(service.id.as_str(), "").await?;
     let style = Style::of(&args.printed);
@@ -61,7 +61,7 @@ pub(super) async fn explain_edit(id: &str, edit: &ServiceEdit, client: &Client) 
     let name = &service.spec.name;
     if edit.force {
         eprintln!(
-            "a run of job {name} was requested: `swarmlet service runs {name}` shows its result"
+            "a run of job {name} was requested: to see its result, run `swarmlet service runs {name}`"
         );
     }
     if !edit.set.triggers.is_empty() {

@@ -41,10 +41,10 @@ async fn create(args: NetworkCreateArgs, client: &Client) -> Result<()> {
             }
             ("encrypted", _) => ensure!(
                 spec.forward != Forward::Kernel,
-                "--forward kernel is not encrypted between nodes: remove it, or --opt encrypted"
+                "--forward kernel is not encrypted between nodes: remove either --forward kernel or --opt encrypted"
             ),
             (key, _) => eprintln!(
-                "note: --opt {key} has no effect: networks have no driver options but the MTU"
+                "note: --opt {key} has no effect: the only supported driver option is the MTU"
             ),
         }
     }

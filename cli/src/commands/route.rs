@@ -50,7 +50,8 @@ async fn logs(mut args: RouteLogsArgs, client: &Client) -> Result<()> {
     };
     if route_rows(&services).is_empty() {
         eprintln!(
-            "note: requests are kept only for ports that are published with host=, path= or tls=: see `swarmlet route ls`"
+            "note: requests are logged only for ports that are published with host=, path= or tls=: see `swarmlet \
+             route ls`"
         );
     }
     let request = v1::ReadLogsRequest {

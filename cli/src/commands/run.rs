@@ -45,7 +45,7 @@ pub(crate) async fn run(args: RunArgs, client: &Client) -> Result<ExitCode> {
     let service = client.service(&args.service).await;
     if service.is_ok_and(|it| it.waiting && it.previous_spec.is_some()) {
         eprintln!(
-            "note: the command gets the new version of {}, although its tasks still wait for it",
+            "note: the command runs with the new version of {}, although the service's tasks are not updated yet",
             args.service
         );
     }
@@ -156,7 +156,7 @@ impl Job<'_> {
         let (client, id, name) = (self.client, self.id.as_str(), &self.name);
         let tasks = match repeat(async || client.tasks(id, "").await).await {
             Err(ClientError::Refused(_)) if self.obstacle.is_empty() => {
-                bail!("task {name} was removed before its start")
+                bail!("task {name} was removed before it started")
             }
             Err(ClientError::Refused(_)) => bail!("task {name} did not start: {}", self.obstacle),
             tasks => tasks?,
@@ -167,7 +167,7 @@ impl Job<'_> {
         let status = &task.status;
         self.obstacle = match (&status.error, status.state) {
             (Some(error), _) => error.clone(),
-            (None, TaskState::Preparing) => "its node is getting the image".to_owned(),
+            (None, TaskState::Preparing) => "its node is pulling the image".to_owned(),
             (None, _) => status.message.clone(),
         };
         if status.state == TaskState::Rejected || (!task.is_live() && status.container.is_none()) {
@@ -176,7 +176,7 @@ impl Job<'_> {
         let waits = status.error.is_some() || status.state == TaskState::Preparing;
         let is_news = Instant::now() >= self.tell_from && self.obstacle != self.told;
         if waits && task.is_live() && is_news {
-            eprintln!("Task {name} waits: {}", self.obstacle);
+            eprintln!("Task {name} is waiting: {}", self.obstacle);
             self.told.clone_from(&self.obstacle);
         }
         Ok(Some(task))
@@ -200,7 +200,7 @@ impl Job<'_> {
                 // Only the node knows whether the command was faster than the signal.
                 _ if task.is_live() && Instant::now() < end => sleep(LOOK).await,
                 _ => {
-                    let other = "stopped before its end, because its service was removed or it had to leave its node";
+                    let other = "stopped early, because its service was removed or it had to leave its node";
                     return Some(task.interruption.unwrap_or_else(|| other.to_owned()));
                 }
             }
@@ -240,7 +240,7 @@ async fn attached(output: &mut Streaming<v1::ExecOutput>) -> Result<(), ClientEr
     loop {
         let message = output.message().await;
         let Some(message) = message.map_err(|status| status_error(&status))? else {
-            let reason = "it ended before the start of the command".to_owned();
+            let reason = "it closed before the command started".to_owned();
             return Err(ClientError::Broken(reason));
         };
         match message.kind {

@@ -64,7 +64,7 @@ pub(crate) async fn run(mut args: StatsArgs, target: &Target) -> Result<()> {
         eprintln!("note: no task is running: see `swarmlet service ls`");
     } else if history < ALMOST_A_DAY && args.format == OutputFormat::Table {
         eprintln!(
-            "note: PEAK covers only {}, because a new leader begins a new history",
+            "note: PEAK covers only {}, because the history starts again when the leader changes",
             ago(history).to_lowercase()
         );
     }

@@ -60,7 +60,7 @@ fn commands_run_beside_tasks_of_all_nodes() {
         ),
         (
             &["-it", "ng", "sh"],
-            "Error: the input device is not a TTY: leave out --tty (-t)",
+            "Error: the input device is not a TTY: remove --tty (-t)",
         ),
         (&["nosuch", "sh"], "Error: no such task or service: nosuch"),
         (

@@ -80,7 +80,7 @@ fn connections_are_independent_end_as_they_are_ended_and_follow_the_task() {
             "db",
             port.to_string(),
             1,
-            "take a free port with `swarmlet forward db 0:",
+            "to use any free port, run `swarmlet forward db 0:",
         ),
         (
             "db",

@@ -149,7 +149,7 @@ fn start_old_stack(cluster: &Cluster) -> Result<()> {
     check_refused(
         &cluster.hosts[1].swarmlet(&["import", "swarm", "shop"])?,
         1,
-        "is no manager of Docker Swarm",
+        "is not a manager of Docker Swarm",
     );
     Ok(())
 }

@@ -103,7 +103,7 @@ fn read(path: &Path) -> Result<Vec<u8>> {
         .with_context(failed)?;
     anyhow::ensure!(
         bytes.len() as u64 <= MAX_FILE_BYTES,
-        "{} is larger than 16 MiB: name a task definition",
+        "{} is larger than 16 MiB: specify a task definition file",
         path.display()
     );
     Ok(bytes)

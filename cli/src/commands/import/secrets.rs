@@ -25,7 +25,7 @@ pub(super) async fn copy(
     let root = Path::new(
         info["DockerRootDir"]
             .as_str()
-            .context("the Docker engine does not name its directory")?,
+            .context("Docker did not report its data directory")?,
     );
     let existing = client.files(FileKind::Secret, None).await?;
     let mut missing = 0;
@@ -45,7 +45,7 @@ pub(super) async fn copy(
     }
     ensure!(
         missing == 0,
-        "the file is complete, but the cluster lacks {}",
+        "the Compose file is complete, but the cluster is missing {}",
         counted(missing, "secret")
     );
     Ok(())
@@ -72,7 +72,8 @@ fn value(secret: &SwarmSecret, root: &Path) -> Result<Vec<u8>> {
     let name = &secret.name;
     ensure!(
         !secret.is_template,
-        "it is a template, and containers have only its result: run `swarmlet secret create --template-driver golang {name} FILE`"
+        "it is a template, and containers have only the rendered value: run `swarmlet secret create --template-driver \
+         golang {name} FILE`"
     );
     for mount in &secret.mounts {
         let path = root
