@@ -27,9 +27,9 @@ enum Failure {
     Runtime(#[from] RuntimeError),
     #[error("the copy made no progress for {} s, and is incomplete", MAX_PAUSE.as_secs())]
     Stalled,
-    #[error("the client has ended the copy")]
+    #[error("the client cancelled the copy")]
     Gone,
-    #[error("this node does not know the request: upgrade it")]
+    #[error("this node does not support the request: upgrade swarmlet on the node")]
     Unknown,
 }
 

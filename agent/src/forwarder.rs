@@ -55,7 +55,7 @@ async fn connect(
         .map_err(io::Error::other)?;
     let container = container
         .filter(Container::is_running)
-        .ok_or_else(|| io::Error::other("its container has ended"))?;
+        .ok_or_else(|| io::Error::other("its container has exited"))?;
     if runtime.kind() == RuntimeKind::Process {
         return match container
             .ports

@@ -63,9 +63,10 @@ impl Duty {
         match self {
             Self::ReadPorts => [
                 "read-ports",
-                "cannot read a container's ports, so updates do not wait until a task without a health check listens",
-                "run the daemon in the engine's PID namespace, with CAP_SYS_PTRACE and CAP_SYS_ADMIN (`swarmlet \
-                 install` and the package write such a unit: see `systemctl cat swarmlet`), and restart it",
+                "cannot read a container's ports, so updates do not wait for tasks without a health check to start \
+                 listening",
+                "restart the daemon in Docker's PID namespace, with CAP_SYS_PTRACE and CAP_SYS_ADMIN; to write a \
+                 systemd unit with these settings, run `swarmlet install`",
             ],
             Self::Save => [
                 "save",
@@ -74,24 +75,24 @@ impl Duty {
             ],
             Self::Network => [
                 Impairment::NETWORK,
-                "cannot connect its containers with all others",
-                "remove the cause; if the problem remains, restart the daemon (systemctl restart swarmlet)",
+                "cannot connect its containers to all other containers",
+                "fix the cause; if the problem remains, restart the daemon (systemctl restart swarmlet)",
             ],
             Self::Balancer => [
                 "balancer",
-                "has no balancer with the current endpoints, so published ports may fail",
+                "has no running balancer with up-to-date endpoints, so published ports may fail",
                 "check the balancer's log (`journalctl -u 'swarmlet-lb-*'`, or lb.log in the data directory), and \
                  restart the daemon",
             ],
             Self::BalancerUnit => [
                 "balancer-unit",
                 "runs its balancer without a separate systemd unit, so the balancer has the daemon's privileges",
-                "run `swarmlet lb restart` on the node; if the problem remains, see `journalctl -u swarmlet`",
+                "on that node, run `swarmlet lb restart`; if the problem remains, see `journalctl -u swarmlet`",
             ],
             Self::BalancerUpgrade => [
                 "balancer-upgrade",
                 "cannot replace its outdated balancer",
-                "remove the cause, then run `swarmlet lb restart` on the node",
+                "fix the cause; then, on that node, run `swarmlet lb restart`",
             ],
             Self::BalancerSockets => [
                 "balancer-sockets",
@@ -100,15 +101,15 @@ impl Duty {
             ],
             Self::FallBack => [
                 Impairment::FALL_BACK,
-                "loses the clients of a port whenever the proxy takes over from the kernel path, as during a canary",
+                "blocks the clients of a port whenever the proxy takes over from the kernel path, such as during a \
+                 canary deployment",
                 "open the port to all addresses in the host's firewall (ufw, firewalld, nftables); the kernel path \
                  already lets these clients in",
             ],
             Self::KernelPath => [
                 Impairment::KERNEL_PATH,
                 "cannot use the kernel path, so the proxy or the relay forwards these connections",
-                "run `swarmlet doctor` on the node for the remedy; the kernel path needs TCP port 2373 open between \
-                 the nodes",
+                "check that TCP port 2373 is open between the nodes; for details, on that node, run `swarmlet doctor`",
             ],
             Self::Renew => [
                 "renew",
@@ -127,12 +128,13 @@ impl Duty {
             ],
             Self::Notices => [
                 "ec2-notices",
-                "cannot pass on the notices of EC2, so it is not drained before the instance ends",
+                "cannot report EC2 interruption notices, so it is not drained before the instance terminates",
                 "check that the node reaches the instance metadata and the managers",
             ],
             Self::Depart => [
                 "ec2-departure",
-                "cannot leave the load balancers and the Auto Scaling group, so connections may break when it ends",
+                "cannot leave the load balancers and the Auto Scaling group, so connections may break when the \
+                 instance terminates",
                 "compare the permissions of the instance's role with docs/aws/host-policy.json",
             ],
             Self::Credentials => [
@@ -143,12 +145,13 @@ impl Duty {
             Self::StartWriter => [
                 "start-writer",
                 "waits for a manager before it starts a task that writes to shared storage, because another node may \
-                 have taken it over",
-                "start the managers; or make sure that no other host runs the task, and run `swarmlet task start TASK` here",
+                 have taken over the task",
+                "start the managers; or make sure that no other host runs the task, and on this node run `swarmlet \
+                 task start TASK`",
             ],
             Self::FindManagers => [
                 "ec2-managers",
-                "cannot read the managers from the cluster's parameter",
+                "cannot read the managers from the cluster's SSM parameter",
                 "compare the permissions of the instance's role with docs/aws/host-policy.json",
             ],
         }

@@ -22,8 +22,9 @@ pub(super) async fn answer(
     directory: &Path,
     link: &mut Link,
 ) -> io::Result<()> {
-    let engine = engine
-        .ok_or_else(|| io::Error::other("its tasks are plain processes, so it has no engine"))?;
+    let engine = engine.ok_or_else(|| {
+        io::Error::other("the node runs tasks as plain processes, without Docker")
+    })?;
     let mut environment = vec![("DOCKER_HOST".to_owned(), engine.to_owned())];
     // buildx would write to `DOCKER_CONFIG`, which the daemon's unit may make read-only.
     if std::env::var_os("DOCKER_CONFIG").is_some() && std::env::var_os("BUILDX_CONFIG").is_none() {

@@ -81,7 +81,8 @@ async fn dump_with(
     let mut body = to.body();
     let sent = tokio::select! {
         sent = running.send(exec, program.stall_ms, &mut body) => sent,
-        () = to.closed() => Err(io::Error::other("the dump command was ended, because its receiver is gone")),
+        () = to.closed() => Err(io::Error::other("the dump command was stopped, because the receiver of the dump \
+            disconnected")),
     };
     if sent.is_err() {
         // An engine cannot finish a command whose output waits for a reader.
@@ -203,7 +204,7 @@ impl Running {
                         progress = sampled;
                     } else if is_due {
                         let seconds = limit.as_secs();
-                        return Err(self.said.error(&format!("made no progress for {seconds} s, and was ended")));
+                        return Err(self.said.error(&format!("made no progress for {seconds} s, and was stopped")));
                     }
                     written = now;
                 }
@@ -219,7 +220,7 @@ impl Running {
                 "ended with code 141 (a part of a pipe did not read all its input)".to_owned()
             }
             Some(code) => format!("ended with code {code}"),
-            None => "continued without its output".to_owned(),
+            None => "closed its output, but did not exit".to_owned(),
         };
         Err(self.said.error(&end))
     }

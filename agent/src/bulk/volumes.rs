@@ -247,8 +247,9 @@ impl Volumes {
             let is_lost = |path: &&String| !has(&staged, path) && (has_pending || has(&present, path));
             paths.iter().find(is_lost).map_or(Ok(()), |path| {
                 Err(io::Error::other(format!(
-                    "this backup has no file in directory {path} of volume {name}, where the image's VOLUME has its data; \
-                     backups of version 0.3.0 lack that data: choose another backup, or delete the data with --allow-empty"
+                    "this backup has no file in directory {path} of volume {name}, which is a VOLUME of the image \
+                     (backups made by version 0.3.0 omit that data): choose another backup; to restore anyway and \
+                     delete that data, pass --allow-empty"
                 )))
             })
         })
@@ -433,12 +434,12 @@ fn directory(volume: &HostVolume) -> io::Result<PathBuf> {
     volume.directory.clone().ok_or_else(|| {
         io::Error::other(match volume.reported.driver {
             0 => format!(
-                "the daemon cannot see the directory of volume {name}: it must run on the engine's host, with access \
-                 to the engine's data directory"
+                "the daemon cannot see the directory of volume {name}: run the daemon on the same host as Docker, with \
+                 access to Docker's data directory"
             ),
             _ => format!(
-                "volume {name} has a driver or options, so the engine does not have its files: copy them with the \
-                 tools of that storage"
+                "volume {name} has a driver or options, so its files are not in Docker's data directory: copy the \
+                 files with the tools of that storage"
             ),
         })
     })

@@ -30,7 +30,7 @@ pub(super) async fn ask(
     };
     let result = match timeout(check.timing.timeout(), asked).await {
         Ok(result) => result,
-        Err(_) => Err(format!("no answer within {:?}", check.timing.timeout())),
+        Err(_) => Err(format!("no response within {:?}", check.timing.timeout())),
     };
     result.map_err(|reason| format!("check {}: {reason}", check.probe))
 }
@@ -172,7 +172,10 @@ mod tests {
 
     #[tokio::test]
     async fn silence_fails_after_the_timeout() {
-        assert_eq!(answered(http(), b"").await, fails("no answer within 500ms"));
+        assert_eq!(
+            answered(http(), b"").await,
+            fails("no response within 500ms")
+        );
     }
 
     #[tokio::test]

@@ -90,7 +90,10 @@ impl Host {
                 Some(reason)
             }
             Ok(Err(error)) => Some(error.to_string()),
-            Err(_) => Some(format!("no answer within {} s", ENGINE_DEADLINE.as_secs())),
+            Err(_) => Some(format!(
+                "no response within {} s",
+                ENGINE_DEADLINE.as_secs()
+            )),
         }
     }
 

@@ -39,7 +39,7 @@ pub(super) fn fill<'a>(
             .and_then(|file| content(&file.target));
         let value = without_line_end(
             &found
-                .ok_or_else(|| rejected("the service does not have it"))?
+                .ok_or_else(|| rejected("the service does not list this secret"))?
                 .0,
         );
         let text = match is_for_url {
@@ -48,10 +48,13 @@ pub(super) fn fill<'a>(
                 .ok()
                 .filter(|text| !text.contains('\0')),
         };
-        let text = text.ok_or_else(|| rejected("it is not text: read its file instead"))?;
+        let text =
+            text.ok_or_else(|| rejected("it is not text: read the secret from its file instead"))?;
         bytes += text.len();
         if bytes >= MAX_BYTES {
-            return Err(rejected("the limit is 128 KiB: read its file instead"));
+            return Err(rejected(
+                "the limit is 128 KiB: read the secret from its file instead",
+            ));
         }
         filled += &VariablePart::Plain(Part::Text(text.into())).source();
     }
@@ -117,7 +120,10 @@ mod tests {
             b"hunter".repeat(30_000),
         ] {
             let error = filled(r#"A={{secret "db"}}"#, &secret).unwrap_err();
-            assert!(error.ends_with("read its file instead") && !error.contains("hunter"));
+            assert!(
+                error.ends_with("read the secret from its file instead")
+                    && !error.contains("hunter")
+            );
         }
     }
 }

@@ -464,7 +464,7 @@ pub enum OpenError {
     )]
     InvalidHost(String),
     /// The path of the running program is unknown. The process runtime needs it to start shims.
-    #[error("cannot find the path of this program")]
+    #[error("cannot find the path of the swarmlet binary")]
     OwnPath(#[from] std::io::Error),
 }
 
@@ -488,7 +488,7 @@ pub async fn ready(runtime: &dyn Runtime, patience: Duration) -> Result<(), Runt
             Ok(Ok(())) => return Ok(()),
             Ok(Err(error)) => error,
             Err(_) => RuntimeError::Unavailable(format!(
-                "no answer within {} s",
+                "no response within {} s",
                 ANSWER_DEADLINE.as_secs()
             )),
         };

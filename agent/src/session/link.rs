@@ -17,9 +17,9 @@ pub(crate) enum SessionError {
     Status(#[from] tonic::Status),
     /// The manager was left behind by a disaster recovery and does not know it.
     #[error(
-        "the manager's state is outdated: the swarm was recovered without this manager (`swarmlet \
-         init --force-new-cluster`); if it was restored from a backup, run `swarmlet init \
-         --force-new-cluster --advertise-addr ADDRESS` on it"
+        "the manager's state is outdated: the swarm was recovered without this manager (`swarmlet init \
+         --force-new-cluster`); if it was restored from a backup, on that manager run `swarmlet init \
+         --force-new-cluster --advertise-addr ADDRESS`"
     )]
     Past,
     #[error("the manager does not respond")]

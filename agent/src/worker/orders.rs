@@ -28,7 +28,7 @@ pub enum StartTaskError {
         waiting: Vec<String>,
     },
     /// The name matches several tasks.
-    #[error("{name:?} matches several tasks of this node: name one of {}", .tasks.join(", "))]
+    #[error("{name:?} matches several tasks of this node: specify one of {}", .tasks.join(", "))]
     Ambiguous {
         /// What the user has typed.
         name: String,
@@ -37,12 +37,12 @@ pub enum StartTaskError {
     },
     /// The managers decide, or the task has ended for good.
     #[error(
-        "task {0} does not wait for a manager: `swarmlet info` shows whether this node has one, and `swarmlet service ps` \
-         why the task does not run"
+        "task {0} is not waiting for a manager: to see whether this node reaches a manager, run `swarmlet info`; to \
+         see why the task is not running, run `swarmlet service ps SERVICE`"
     )]
     NotWaiting(String),
     /// It was allowed to start, and the node keeps trying.
-    #[error("the task was allowed to start, but does not run yet: {0}")]
+    #[error("the task was allowed to start, but is not running yet: {0}")]
     NotRunning(String),
 }
 
@@ -146,10 +146,10 @@ impl Entry {
 
 fn waiting_list(tasks: &[String]) -> String {
     if tasks.is_empty() {
-        return "run the command on the host whose `swarmlet doctor` names the task".to_owned();
+        return "run this command on the host where `swarmlet doctor` reports the task".to_owned();
     }
     format!(
-        "name one of those that wait for a manager ({})",
+        "specify a task that is waiting for a manager ({})",
         tasks.join(", ")
     )
 }

@@ -111,7 +111,7 @@ impl RunStep {
             Way::Loopback
         } else if task.networks.is_empty() {
             return Err(needs(
-                "the container network: run `swarmlet doctor` on the node",
+                "the container network: on that node, run `swarmlet doctor`",
             ));
         } else if task.networks.iter().all(|network| network.internal) {
             return Err(needs(

@@ -89,7 +89,7 @@ async fn the_main_container_starts_first_and_stops_last() {
 
 #[tokio::test(start_paused = true)]
 async fn the_first_end_ends_the_task_and_is_named() {
-    let early = "proxy: the sidecar has ended (0): if it runs only once, set restart: on-failure";
+    let early = "proxy: the sidecar exited with code 0: if it should run only once, set restart: on-failure";
     for (container, code, error) in [
         (proxy(), 3, Some("proxy: non-zero exit (3)")),
         (proxy(), 0, Some(early)),

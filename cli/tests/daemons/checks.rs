@@ -86,7 +86,7 @@ fn a_task_that_accepts_and_never_answers_is_replaced() {
         }
     });
     let ps = cluster.ok(0, &["service", "ps", "--no-trunc", "ng"]).stdout;
-    let told = "unhealthy container: check http /health: no answer within 200ms";
+    let told = "unhealthy container: check http /health: no response within 200ms";
     assert!(ps.contains(told), "{ps}");
 }
 

@@ -192,7 +192,7 @@ async fn slow_a_stalled_dump_ends_with_all_its_processes() {
     let file = tempfile::NamedTempFile::new().unwrap();
     let error = dumped(&stubborn(&file), 1000, 0).await;
     assert!(
-        error.contains("made no progress for 1 s, and was ended: waiting"),
+        error.contains("made no progress for 1 s, and was stopped: waiting"),
         "{error}"
     );
     check_ended(&file).await;
@@ -212,6 +212,11 @@ async fn slow_a_dump_ends_with_its_receiver() {
     let (node, Link { mut input, .. }) = Link::pair();
     tokio::spawn(async move { input.part().await.map(drop) });
     let reply = dump_with(&local, &program(&stubborn(&file), 0), &node.output).await;
-    assert!(reply.unwrap_err().to_string().contains("receiver is gone"));
+    assert!(
+        reply
+            .unwrap_err()
+            .to_string()
+            .contains("receiver of the dump disconnected")
+    );
     check_ended(&file).await;
 }

@@ -52,7 +52,8 @@ impl Clients {
             waiting.retain(|_, client| !client.is_closed());
             waiting.insert(task.clone(), sender);
         }
-        let replaced = |_| RuntimeError::Refused("another client has taken the task".to_owned());
+        let replaced =
+            |_| RuntimeError::Refused("another client has attached to the task".to_owned());
         started.await.map_err(replaced)
     }
 

@@ -56,8 +56,8 @@ impl EngineFiles {
         match covering(directory, &temporary, &others) {
             None => Ok(()),
             Some(target) => Err(RuntimeError::Refused(format!(
-                "{target} is in memory, and the engine cannot copy into it: if it is a relative path with :ro, change \
-                 your files and deploy again; otherwise write the file with `swarmlet exec -i`"
+                "{target} is in memory, and Docker cannot copy into it: if it is a relative path with :ro, change your \
+                 files and deploy again; otherwise write the file with `swarmlet exec -i SERVICE COMMAND`"
             ))),
         }
     }

@@ -52,8 +52,8 @@ impl Creations {
             Err(_) => {
                 self.keep(task, creation);
                 Err(RuntimeError::Unfinished(
-                    "the engine is still creating the container: it copies the image's files into \
-                     new volumes, or waits for a volume's storage"
+                    "Docker is still creating the container: it is copying the image's files into new volumes, or \
+                     waiting for a volume's storage"
                         .to_owned(),
                 ))
             }

@@ -75,7 +75,7 @@ impl DockerRuntime {
                 // After a pull that fails, the image may be one that a user has just built.
                 self.note_brought(scope, before, Brought::new(image, image))
                     .await;
-                "the pull ended, but the image is still missing".to_owned()
+                "the pull finished, but the image is still missing".to_owned()
             }
             Err(PullError::Unanswered(error)) => return Err(error),
             Err(PullError::Refused(reason)) => reason,

@@ -233,8 +233,8 @@ impl DockerRuntime {
         match (&last.last_run, directories::is_pending(&data)) {
             (LastRun::Running, true) if successor == Some(name) => {
                 return Err(RuntimeError::Rejected(format!(
-                    "the running task {name} has VOLUME {path} in an anonymous volume, whose data is carried over only \
-                     after it has stopped: update once with the order stop-first"
+                    "the running task {name} has VOLUME {path} in an anonymous volume, whose data can only be carried \
+                     over after the task stops: update the service once with the update order stop-first"
                 )));
             }
             // What it still writes must not replace the data of its successor.
@@ -333,8 +333,8 @@ async fn settle(volume: &Covering) -> Result<(), RuntimeError> {
 
 fn failure(volume: &Covering, error: &io::Error) -> RuntimeError {
     RuntimeError::Refused(format!(
-        "cannot carry over VOLUME {} of task {} from {}: {error}; remove the cause, or go on without that data by \
-         `docker rm {:.12}`, which keeps the directory",
+        "cannot carry over VOLUME {} of task {} from {}: {error}; fix the cause; to continue without that data (its \
+         directory is kept), run `docker rm {:.12}`",
         volume.path,
         volume.task_name,
         volume.data.display(),

@@ -197,7 +197,7 @@ impl DockerRuntime {
         }
         let silent = || {
             RuntimeError::Unavailable(format!(
-                "the Docker engine at {} does not answer docker inspect {}",
+                "the Docker engine at {} does not respond to docker inspect {}",
                 self.host, found.id
             ))
         };

@@ -253,8 +253,8 @@ impl DockerRuntime {
         let found = self.find_with_manifests(&load.tag).await?;
         Ok(match found.map(is_right) {
             Some(true) => Ok(()),
-            Some(false) => Err("the load ended, but the engine has another image".to_owned()),
-            None => Err("the load ended, but the image is still missing".to_owned()),
+            Some(false) => Err("the load finished, but Docker has a different image".to_owned()),
+            None => Err("the load finished, but the image is still missing".to_owned()),
         })
     }
 
@@ -362,9 +362,7 @@ fn has_layers(found: &ImageInspect, variant: &ImageVariant) -> bool {
 
 fn refusal(load: &Load<'_>, reason: &str) -> RuntimeError {
     let image = load.reference;
-    RuntimeError::Rejected(format!(
-        "cannot load image {image} into the engine: {reason}"
-    ))
+    RuntimeError::Rejected(format!("cannot load image {image} into Docker: {reason}"))
 }
 
 #[cfg(test)]

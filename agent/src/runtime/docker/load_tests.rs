@@ -198,8 +198,16 @@ async fn a_load_that_only_reports_success_leaves_nothing() {
     let unpack = "{\"stream\":\"Loaded image: x\\n\"}\n{\"stream\":\"Error unpacking image x: no space\\n\"}\n";
     let cases: [(&str, Edit, &str); 4] = [
         (unpack, |_| {}, "Error unpacking image x: no space"),
-        ("", |it| it.1["Id"] = json!("sha256:1"), "has another image"),
-        ("", |it| it.1["RootFS"] = Value::Null, "has another image"),
+        (
+            "",
+            |it| it.1["Id"] = json!("sha256:1"),
+            "has a different image",
+        ),
+        (
+            "",
+            |it| it.1["RootFS"] = Value::Null,
+            "has a different image",
+        ),
         ("", |it| it.0.clear(), "the image is still missing"),
     ];
     for (output, edit, expected) in cases {

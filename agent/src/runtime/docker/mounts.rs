@@ -124,7 +124,7 @@ impl DockerRuntime {
             return Ok(());
         }
         Err(RuntimeError::Rejected(format!(
-            "volume-subpath needs Docker 26 or later, and this engine has version {version}"
+            "volume-subpath needs Docker 26 or later, but this node has version {version}"
         )))
     }
 

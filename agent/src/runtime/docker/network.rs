@@ -132,8 +132,8 @@ impl DockerRuntime {
                 }
                 if !labels.contains_key(label::NETWORK) {
                     return Err(RuntimeError::Rejected(format!(
-                        "the engine has a network {name} that swarmlet did not create: remove it \
-                         with docker network rm {name}"
+                        "Docker has a network {name} that swarmlet did not create: on that node, run `docker network \
+                         rm {name}`"
                     )));
                 }
                 // It belongs to a network that was removed, or to an earlier cluster of this host.

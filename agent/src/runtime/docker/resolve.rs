@@ -33,7 +33,7 @@ impl DockerRuntime {
         let asked = self.with_login(image, auth, |auth| self.ask_registry(&name, auth));
         let late = |_| {
             let seconds = RESOLVE_DEADLINE.as_secs();
-            RuntimeError::Unavailable(format!("no answer within {seconds} s"))
+            RuntimeError::Unavailable(format!("no response within {seconds} s"))
         };
         let answer = tokio::time::timeout(RESOLVE_DEADLINE, asked).await;
         let found = answer.map_err(late)??.map_err(RuntimeError::Refused)?;
@@ -62,9 +62,9 @@ fn resolved(
     found: DistributionInspect,
 ) -> Result<ResolvedImage, RuntimeError> {
     let digest = found.descriptor.digest.unwrap_or_default();
-    let pinned = reference.pinned(&digest).map_err(|error| {
-        RuntimeError::Refused(format!("invalid response from the engine: {error}"))
-    })?;
+    let pinned = reference
+        .pinned(&digest)
+        .map_err(|error| RuntimeError::Refused(format!("invalid response from Docker: {error}")))?;
     let mut platforms: Vec<Platform> = Vec::new();
     for platform in found.platforms.into_iter().filter_map(platform) {
         // Variants of the same architecture count as one platform.
@@ -128,7 +128,7 @@ mod tests {
         let runtime = DockerRuntime::new(Some(&format!("unix://{}", socket.display()))).unwrap();
         let begun = tokio::time::Instant::now();
         let error = runtime.resolve_image("ng", None).await.unwrap_err();
-        assert_eq!(error.to_string(), "no answer within 5 s");
+        assert_eq!(error.to_string(), "no response within 5 s");
         assert_eq!(begun.elapsed().as_secs(), 5);
         // A path needs no registry.
         let path = runtime.resolve_image("/usr/bin/ng", None).await;

@@ -74,7 +74,7 @@ impl DockerRuntime {
                 | Error::DockerStreamError { error: message },
             )) => Err(rejected(message)),
             Ok(Err(error)) => Err(self.away(&error)),
-            Err(_) => Err(rejected("the engine does not answer".to_owned())),
+            Err(_) => Err(rejected("Docker is not responding".to_owned())),
         }
     }
 }

@@ -87,7 +87,7 @@ impl DockerRuntime {
             {
                 let command = stop_command(service, &user);
                 return Ok(Some(format!(
-                    "container {id:.12} of Docker Swarm writes to {data}: the task starts after `{command}`"
+                    "container {id:.12} of Docker Swarm writes to {data}: to let the task start, run `{command}`"
                 )));
             }
         }

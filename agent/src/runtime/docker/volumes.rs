@@ -245,7 +245,7 @@ pub(super) async fn off_thread<T: Send + 'static>(
     match tokio::time::timeout(CALL_DEADLINE, tokio::task::spawn_blocking(look)).await {
         Ok(Ok(found)) => Ok(found),
         Ok(Err(_)) | Err(_) => Err(RuntimeError::Unavailable(
-            "the disk with the engine's volumes does not respond".to_owned(),
+            "the disk with Docker's volumes does not respond".to_owned(),
         )),
     }
 }

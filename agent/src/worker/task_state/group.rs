@@ -73,7 +73,7 @@ impl Member<'_> {
         let (error, code) = match self.state() {
             None if has_existed => ("the container no longer exists".to_owned(), None),
             Some(ContainerState::Interrupted { .. }) if others_run => {
-                ("the engine has stopped the container".to_owned(), None)
+                ("Docker has stopped the container".to_owned(), None)
             }
             Some(ContainerState::Exited { .. }) if self.has_completed() => return None,
             Some(ContainerState::Exited { code: 0, .. }) if self.sidecar.is_none() => {
@@ -81,8 +81,7 @@ impl Member<'_> {
                 return Some(End { error, code });
             }
             Some(ContainerState::Exited { code: 0, .. }) => {
-                let error =
-                    "the sidecar has ended (0): if it runs only once, set restart: on-failure";
+                let error = "the sidecar exited with code 0: if it should run only once, set restart: on-failure";
                 (error.to_owned(), Some(0))
             }
             Some(ContainerState::Exited { code, reason }) => {

@@ -126,7 +126,7 @@ fn an_image_that_is_missing_or_denied_or_stalls_harms_nothing_else() {
         begun.elapsed(),
         PATIENCE + Duration::from_secs(1),
     );
-    let reason = "Reason: no answer within 5 s\n";
+    let reason = "Reason: no response within 5 s\n";
     assert!(late.stderr.contains(reason), "{late:?}");
     late.success().unwrap();
 

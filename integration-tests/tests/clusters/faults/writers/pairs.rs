@@ -168,11 +168,11 @@ fn after_a_boot_without_a_leader_a_writer_waits_for_a_manager_or_a_user() -> Res
     // Now no other host runs it, which only the user knows.
     second.pull_the_plug()?;
     log.boot(second)?;
-    doctor_says(second, "taken it over: w.1")?;
+    doctor_says(second, "taken over the task: w.1")?;
     check_refused(
         &second.swarmlet(&["task", "start", "v.1"])?,
         1,
-        "wait for a manager (w.1)",
+        "waiting for a manager (w.1)",
     );
     for _repeated in 0..2 {
         second.swarmlet(&["task", "start", "w.1"])?.success()?;
