@@ -40,8 +40,7 @@ pub(crate) fn check(services: &[Item<'_>], stack: &Stack) {
                 "fixed addresses are not supported, and {place} uses {address}: {}",
                 advice(place, service)
             )),
-            None => field
-                .ignore("the cluster chooses the addresses of tasks: use the names of services"),
+            None => field.ignore("the cluster assigns task addresses: use service names instead"),
         }
     }
 }
@@ -50,14 +49,14 @@ pub(crate) fn check(services: &[Item<'_>], stack: &Stack) {
 fn advice(place: &str, service: &str) -> String {
     match place.rsplit('.').next() {
         Some("dns") => format!(
-            "publish 53:53/udp and 53:53 in service {service}, and write the address of a node there"
+            "publish 53:53/udp and 53:53 in service {service}, and use a node's address as the DNS server"
         ),
         Some("extra_hosts") => format!(
             "remove that entry, and add its name to the aliases of {service} in the network"
         ),
         _ => format!(
-            "write the name {service} there. If the program takes only addresses, publish the port of {service}, and \
-             write the address of a node"
+            "use the name {service} instead; if the application accepts only IP addresses, publish the port of \
+             {service} and use a node's address"
         ),
     }
 }

@@ -102,10 +102,10 @@ pub(crate) fn read(mount: &Listed<'_>, draft: &Draft<'_>) -> Vec<Mark> {
     let Some(volume) = volume else {
         field.warn(match written.kind() {
             MountKind::Bind if written.is_local() => {
-                "the key has no effect: the path travels with the stack, and has no volume; remove the key, or add \
+                "the key has no effect: the path is uploaded with the stack and has no volume; remove the key, or add \
                  read_only: false to keep changes"
             }
-            MountKind::Bind => "the key has no effect: a path of the host is not backed up; remove the key, or mount a volume",
+            MountKind::Bind => "the key has no effect: a host path is not backed up; remove the key, or mount a volume",
             MountKind::Tmpfs => "the key has no effect: a tmpfs is not backed up; remove the key, or mount a volume",
             // The mount has an error.
             MountKind::Volume => return marks,
@@ -117,15 +117,16 @@ pub(crate) fn read(mount: &Listed<'_>, draft: &Draft<'_>) -> Vec<Mark> {
     };
     let method = mark.method();
     if method.is_some() && (draft.spec.mode.is_global() || !volume.can_be_marked()) {
-        field.warn("the key has no effect: only a local volume that stays with one node is backed up; write x-backup: false");
+        field.warn("the key has no effect: only a local volume on a single node can be backed up; write x-backup: \
+            false");
         return marks;
     }
     // The volume of a single file has nothing else.
     let is_part = !volume.options.volume.subpath.is_empty() && !volume.source.ends_with(PER_SLOT);
     if is_part && matches!(method, Some(BackupMethod::Dump(_))) {
         field.warn(format!(
-            "the mount is only a part of volume {}, and its dump would be the backup of all of it: write x-backup: true, or \
-             give the data its own volume",
+            "the mount is only a part of volume {}, so a dump would leave the rest of the volume without a backup: \
+             write x-backup: true, or move the data to a separate volume",
             volume.source
         ));
     }
@@ -176,7 +177,7 @@ pub(crate) fn check(
             .is_some_and(|winner| Some(winner) > mark.method().as_ref())
         {
             let text = format!(
-                "the key has no effect: another mark of volume {} takes precedence; keep one of them",
+                "the key has no effect: another x-backup setting of volume {} takes precedence; remove one of the two",
                 mark.volume
             );
             project.log.warn(&mark.at, &mark.key, text);

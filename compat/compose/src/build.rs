@@ -293,7 +293,8 @@ fn contexts(field: &Item<'_>, project: &Project<'_>) -> BTreeMap<String, BuildCo
             || other.is_none_or(|other| other.entry("build").is_none())
         {
             field.error(format!(
-                "service {service} is not an active service with build: name such a service"
+                "service {service} has no build section, or is not active: specify an active service with a build \
+                 section"
             ));
         }
         Some((name, BuildContext::Service(project.service_name(service))))
@@ -308,7 +309,7 @@ fn secret(item: &Item<'_>, project: &Project<'_>) -> Option<(String, BuildSecret
         false => (Some(item.clone()), None),
     };
     let Some(source) = source.as_ref().and_then(Item::text) else {
-        item.error("no secret is named: add source: NAME");
+        item.error("no secret is specified: add source: NAME");
         return None;
     };
     let Some(definition) = project.definitions.get(Kind::Secret, source) else {

@@ -177,7 +177,7 @@ impl<'a> Definitions<'a> {
                 |other: &NetworkSpec| other.name == spec.name && other.forward != spec.forward;
             if specs.iter().any(contradicts) {
                 network.item.error(format!(
-                    "another network has the same name {} and another {FORWARD}: give both the same value",
+                    "another network has the same name {} but a different {FORWARD}: set the same value in both",
                     spec.name
                 ));
             }

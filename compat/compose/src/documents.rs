@@ -134,7 +134,7 @@ impl Loader<'_> {
             files = paths(item);
         }
         let Some(first) = files.first() else {
-            item.error("no file is named: add path: FILE");
+            item.error("no file is specified: add path: FILE");
             return None;
         };
         let directory = directory.unwrap_or_else(|| parent(first));
@@ -223,7 +223,7 @@ impl Loader<'_> {
             name = item.text();
         }
         let Some(name) = name else {
-            item.error("no service is named: add service: NAME");
+            item.error("no service is specified: add service: NAME");
             return None;
         };
         let other = match file {
@@ -240,7 +240,7 @@ impl Loader<'_> {
             item.error(format!(
                 "service {name} is not defined in {}: {}",
                 file.unwrap_or("this file"),
-                advice(name, known, "add it, or name its file with file: PATH")
+                advice(name, known, "add it, or specify its file with file: PATH")
             ));
             return None;
         };
@@ -282,7 +282,7 @@ impl Loader<'_> {
         let text = self.reader.text(path);
         let text = text.map_err(|error| {
             item.error(format!(
-                "cannot read {name}: {error}: name a file on this machine"
+                "cannot read {name}: {error}: specify a file on this machine"
             ));
         });
         let text = text.ok()?;
@@ -294,7 +294,7 @@ impl Loader<'_> {
 /// Adds a step to a chain of `include` or `extends`. `None` if the chain has no end.
 fn enter(chain: &mut Vec<Position>, item: &Item<'_>) -> Option<()> {
     if chain.contains(item.at) {
-        item.error("the entry leads back to itself: remove one step of the cycle");
+        item.error("circular include or extends: remove one entry of the cycle");
         return None;
     }
     if chain.len() == MAX_LEVELS {

@@ -82,7 +82,8 @@ fn variable<'a>(
     };
     let trimmed = written.trim_start_matches(BLANKS);
     if trimmed.starts_with('#') && trimmed.len() < written.len() {
-        let text = "the value starts with #, which is no comment here, as in Compose: write \"\" before a comment";
+        let text = "the value starts with #, which does not start a comment here (as in Compose): for an empty value, \
+            write \"\" before the comment";
         log.warn(at, name, text);
     }
     let Some((value, rest)) = value(trimmed) else {
@@ -209,7 +210,8 @@ mod tests {
             "A=\"x\\n$HOME \\$HOME \\\"\r\ny\"\nB= # c",
             &[("A", "x\n/root $HOME \"\ny"), ("B", "# c")],
             &[
-                ".env:3: B: the value starts with #, which is no comment here, as in Compose: write \"\" before a comment",
+                ".env:3: B: the value starts with #, which does not start a comment here (as in Compose): for an empty \
+                 value, write \"\" before the comment",
             ],
         );
         check(

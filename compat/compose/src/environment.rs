@@ -77,8 +77,8 @@ fn warn_about_number(entry: &Item<'_>) {
     if entry.is_changed_by_docker() {
         let text = entry.text().unwrap_or_default();
         entry.warn(format!(
-            "the value is {text}, as written, but Docker changes unquoted numbers and dates: write \"{text}\" to get \
-             the same everywhere"
+            "swarmlet keeps {text} as written, but Docker converts unquoted numbers and dates: write \"{text}\" to get \
+             the same value in both"
         ));
     }
 }

@@ -68,7 +68,7 @@ fn probe(service: &Item<'_>) -> Option<Probe> {
         Err(_) => Probe::tcp(text),
     };
     if http.is_some() {
-        field.error("a service has one check: remove this key or x-check-http");
+        field.error("a service can have only one check: remove this key or x-check-http");
     }
     tcp.map_err(|error| field.error(error)).ok()
 }

@@ -39,7 +39,7 @@ pub(crate) fn check(service: &Item<'_>, spec: &ServiceSpec, running: &[ServiceSp
             let key = guard.compose_key;
             field.error(format!(
                 "the key has no effect, and service {} would lose its guard {key}: write {key} in the long form of the \
-                 port, or remove this key to end the guard",
+                 port, or remove this key to turn the guard off",
                 spec.name
             ));
         } else if is_in_port
@@ -47,7 +47,7 @@ pub(crate) fn check(service: &Item<'_>, spec: &ServiceSpec, running: &[ServiceSp
             && let Some(guard) = guards::lost_with_name(running, spec)
         {
             field.error(format!(
-                "the key has no effect, and service {} would lose the guard {} of its name: write x-host",
+                "the key has no effect, and service {} would lose the guard {} of its host name: write x-host",
                 spec.name, guard.compose_key
             ));
         } else if let Some(RouteOption { compose_key, .. }) = meant {

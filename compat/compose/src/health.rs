@@ -48,8 +48,8 @@ fn test(field: &Item<'_>) -> Option<HealthTest> {
         Some(("CMD-SHELL", [command])) => Some(HealthTest::Shell(command.clone())),
         Some(("CMD-SHELL", words @ [first, ..])) => {
             field.warn(format!(
-                "as in Docker, the shell runs only {first:?}, and the other words are its $0, $1 and so on: write \
-                 the command as one text, or use CMD"
+                "as in Docker, the shell runs only {first:?}, and the other words are its $0, $1 and so on: write the \
+                 command as one string, or use CMD"
             ));
             let shell = ["/bin/sh", "-c"].map(str::to_owned);
             Some(HealthTest::Exec([&shell[..], words].concat()))

@@ -219,7 +219,7 @@ impl Chooser<'_> {
                 if let Some(outer) = outer {
                     wish.item.warn(format!(
                         "{shown} stays in its volume {}, separate from ./{} in volume {}: to share the data, copy it \
-                         there, remove the stack and the first volume, and deploy again",
+                         to the second volume, remove the stack and the first volume, and deploy again",
                         own.volume, outer.subpath, outer.volume
                     ));
                 }
@@ -230,8 +230,8 @@ impl Chooser<'_> {
         };
         let Some(home) = left else { return Some(own) };
         wish.item.warn(format!(
-            "{shown} stays at ./{} in volume {}, that of a directory above it: for a new volume, write the mount in the \
-             long form with x-volume: NAME",
+            "{shown} stays at ./{} in volume {}, which belongs to a parent directory: to use a new volume, write the \
+             mount in the long form with x-volume: NAME",
             home.subpath, home.volume
         ));
         Some(home)

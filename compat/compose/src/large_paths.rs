@@ -66,8 +66,8 @@ pub(crate) fn mount(local: &Local<'_>, excess: &std::io::Error, draft: &mut Draf
     } = *local;
     if let Some(writer) = writer(local, draft) {
         return item.error(format!(
-            "{shown} is too large to travel with the stack: {excess}. This limit applies because {writer}. For data, \
-             mount a named volume, and fill it with swarmlet volume restore or swarmlet cp"
+            "{shown} is too large to upload with the stack: {excess}. This limit applies because {writer}. For data, \
+             mount a named volume, and fill it with `swarmlet volume restore` or `swarmlet cp`"
         ));
     }
     let below = local.taken.iter();
@@ -84,8 +84,8 @@ pub(crate) fn mount(local: &Local<'_>, excess: &std::io::Error, draft: &mut Draf
         let mut digest = Digest([0; 32]);
         digest.0[..8].copy_from_slice(&(all.len() as u64).to_be_bytes());
         let too_large = item.message(format!(
-            "{shown} is too large to travel with the stack (at most {} MiB, and {} files and directories): build it \
-             into the image, or copy it to the hosts and write its absolute path there",
+            "{shown} is too large to upload with the stack (at most {} MiB, and {} files and directories): build it \
+             into the image, or copy it to the hosts and mount it by its absolute path",
             LargePath::MAX_BYTES >> 20,
             LargePath::MAX_ENTRIES
         ));
@@ -116,14 +116,14 @@ pub(crate) fn writer(local: &Local<'_>, draft: &Draft<'_>) -> Option<String> {
     let mut inner = homes.within(path).into_iter();
     let (reason, advice) = if !local.read_only {
         let reason = "the container may write to it".to_owned();
-        (reason, "If it only reads, add :ro")
+        (reason, "If the container only reads it, add :ro")
     } else if homes.of(path).is_some() {
         let reason = "another mount may write to it".to_owned();
-        (reason, "If that only reads, add :ro there")
+        (reason, "If that mount is only read, add :ro to it")
     } else {
         let (way, _) = inner.find(|(way, _)| !local.is_covered(way))?;
         let reason = format!("another mount may write to {way} in it");
-        (reason, "If that only reads, add :ro there")
+        (reason, "If that mount is only read, add :ro to it")
     };
     Some(format!("{reason}. {advice}"))
 }

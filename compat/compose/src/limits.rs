@@ -49,8 +49,8 @@ impl Budget {
             return Ok(());
         };
         Err(format!(
-            "the files have more than {amount}, with the copies that aliases, variables and extends make: use fewer \
-             copies, or split the stack"
+            "the files have more than {amount} after aliases, variables and extends are expanded: use fewer of them, \
+             or split the stack"
         ))
     }
 

@@ -192,7 +192,7 @@ impl Local<'_> {
         let (path, is_directory) = (self.shown, entries[0].is_directory);
         let files = entries.iter().filter(|entry| !entry.is_directory).count();
         let s = if files == 1 { "" } else { "s" };
-        let travels = format!("{path} travels with the stack ({files} file{s})");
+        let travels = format!("{path} is uploaded with the stack ({files} file{s})");
         let name = |mount: &Mount| mount.source.replace(PER_SLOT, ".SLOT");
         let names = volumes.iter().map(name).collect::<Vec<_>>().join(" and ");
         let is_missing = entries[0].access.is_none()
@@ -203,18 +203,22 @@ impl Local<'_> {
                 "{path} does not exist, so the container gets an empty directory: create it, or correct the path"
             ),
             Some(home) if home.is_per_slot => {
-                format!("{travels}: volume {names} keeps its changes")
+                format!("{travels}: changes are stored in volume {names}")
             }
             Some(home) if !home.subpath.is_empty() => format!(
-                "{path} shares volume {names} with a directory above it: the tasks run on the node of that volume"
+                "{path} shares volume {names} with a parent directory: the tasks run on the node of that volume"
             ),
-            Some(_) if files == 0 => format!("{path} has no files: volume {names} keeps the data"),
+            Some(_) if files == 0 => format!(
+                "{path} has no files to upload: the container's data is stored in volume \
+                {names}"
+            ),
             Some(_) => travels,
             None if !volumes.is_empty() => format!(
                 "{travels}, and shows what other mounts write to volume {names}: the tasks run on the node of that volume"
             ),
             None if is_copy => format!(
-                "{travels}: changes last as long as the container. Add :rw to keep them, or :ro to forbid them"
+                "{travels}: changes are lost when the container is replaced. Add :rw to keep them, or :ro to forbid \
+                 them"
             ),
             None if entries[0].access.is_none() => return,
             None => travels,
@@ -233,7 +237,7 @@ impl Local<'_> {
         );
         if self.is_explicit && has_replicas && home.is_some_and(|home| home.is_per_slot) {
             self.item.warn(format!(
-                "each replica keeps a separate copy of {path}: for one copy, mount its directory"
+                "each replica keeps a separate copy of {path}: to share one copy, mount its directory"
             ));
         }
         if draft.spec.mode.is_global()
@@ -255,8 +259,8 @@ impl Local<'_> {
             return;
         }
         self.item.warn(format!(
-            "{start}. The container may write to it, so volume {volume} on one node keeps it. If it only reads, add \
-             :ro, and its tasks can run on every node"
+            "{start}. The container may write to it, so it is stored in volume {volume} on one node. If the container \
+             only reads it, add :ro so that tasks can run on any node"
         ));
         let replaces = self.item.message(format!(
             "{path} had no files at the last deployment, and now has some. They would mix with the data in \

@@ -70,7 +70,7 @@ fn collect<'a>(
         };
         if seen.len() > MAX_LEVELS {
             lender.item.error(format!(
-                "volumes come from more than {MAX_LEVELS} services: name the volumes instead"
+                "volumes_from involves more than {MAX_LEVELS} services: use named volumes instead"
             ));
             break;
         }

@@ -81,7 +81,8 @@ fn add(mount: &Listed<'_>, taken: &BTreeSet<String>, draft: &mut Draft<'_>) {
                 .unwrap_or(item)
                 .has_lost_start()
             {
-                item.warn(format!("the host's {path} is mounted, because the variable before it is empty: give it a value"));
+                item.warn(format!("the host's {path} is mounted, because the variable before it is empty: set the \
+                    variable"));
             } else if !options.bind.create_source {
                 notes::host_path(&path, item);
             }
@@ -97,8 +98,8 @@ fn add(mount: &Listed<'_>, taken: &BTreeSet<String>, draft: &mut Draft<'_>) {
             };
             if is_lost {
                 item.warn(format!(
-                    "the source is empty, so each task keeps {target} in its own volume {}: name the source or set its \
-                     variable. To keep these volumes, write only the target",
+                    "the source is empty, so each task keeps {target} in its own volume {}: specify a source or set \
+                     its variable. To keep these volumes, write only the target",
                     name.replace(PER_SLOT, ".SLOT")
                 ));
             }

@@ -70,7 +70,7 @@ pub(crate) fn image(service: &Item<'_>, spec: &ServiceSpec, deployed: &Deployed)
     };
     let image = &spec.task.containers[0].image;
     let text = format!(
-        "{image} is a path and no image, because the variable before it is empty: give it a value"
+        "{image} is a path, not an image name, because the variable before it is empty: set the variable"
     );
     let is_deployed = deployed.services.iter().any(|old| {
         old.name == spec.name && old.task.container().is_some_and(|old| old.image == *image)

@@ -110,7 +110,8 @@ pub(crate) fn run_once(services: &mut [Service], project: &Project<'_>) {
             Some((at, key)) => project.log.warn(
                 at,
                 key,
-                "another service waits for the completion of this one, which starts again after each run: write on-failure to run it once",
+                "another service waits for this service to complete, but it restarts after each run: write on-failure \
+                 to run it once",
             ),
         }
     }

@@ -223,7 +223,7 @@ impl Search<'_> {
         if may_be_blob && own > 0 && *bytes + later.map(|(_, size)| size).sum::<usize>() > MAX_BYTES
         {
             return Err(too_large(format!(
-                "writable paths need its part of the shared {} KiB",
+                "the {} KiB that all paths share are needed for writable paths",
                 MAX_BYTES >> 10
             )));
         }
@@ -322,7 +322,7 @@ impl Search<'_> {
             match self.collect(&path, &target, files) {
                 // Editors create such links while they change a file.
                 Err(error) if error.kind() == io::ErrorKind::NotFound => self.item.warn(format!(
-                    "{} is left out: it is a link to nothing, so correct or remove it",
+                    "{} is skipped, because it is a broken symbolic link: correct or remove the link",
                     self.project.shown(&path, self.item)
                 )),
                 found => {

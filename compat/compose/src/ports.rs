@@ -118,8 +118,8 @@ fn clash(port: &PortSpec, theirs: &PortSpec, other: &str) -> String {
         );
     }
     format!(
-        "port {number} {taken}: choose another port, or give both services different names or paths, and the same cert \
-         or none"
+        "port {number} {taken}: choose another port, or use different host names or paths for the two services, with \
+         the same cert or none"
     )
 }
 
@@ -170,7 +170,9 @@ pub(crate) fn without_mapping(service: &Item<'_>, spec: &mut ServiceSpec) {
     if spec.ports.len() < before
         && let Some(field) = service.entry("ports")
     {
-        field.warn_ignored("ports are only mapped to others in a network of the cluster: remove them, or network_mode");
+        field.warn_ignored(
+            "port mappings need a cluster network: remove the ports, or remove network_mode",
+        );
     }
 }
 

@@ -78,7 +78,7 @@ fn main_of<'a>(sidecar: &Item<'_>, project: &Project<'a>) -> Option<&'a str> {
     match named(last) {
         None => return Some(last.name),
         Some(next) if project.services.get(next) == Some(&true) => field.error(
-            "the services share each other's network, and none has one: remove the key from one of them",
+            "the services refer to each other's network in a cycle: remove the key from one of them",
         ),
         // The sidecar that names a missing service reports it.
         Some(_) => {}
@@ -124,7 +124,7 @@ pub(crate) fn check_keys(sidecar: &Item<'_>) {
     for key in keys.chain(IGNORED.map(str::to_owned)) {
         if let Some(field) = given(&key) {
             field.warn_ignored(
-                "a sidecar follows the service whose network it shares: move the key there",
+                "a sidecar takes this setting from the service whose network it shares: move the key to that service",
             );
         }
     }
@@ -195,7 +195,7 @@ fn check_dependencies(service: &Service, mains: &BTreeMap<String, String>, proje
             project.log.error(at, key, text);
         } else if dependency.condition == Condition::Completed && main != task_of(name, mains) {
             let text = format!(
-                "{other} is a sidecar of {main}, and only their whole task completes: wait for {main} instead"
+                "{other} is a sidecar of {main}, and does not complete separately: wait for {main} instead"
             );
             project.log.error(at, key, text);
         }

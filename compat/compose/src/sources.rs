@@ -163,7 +163,7 @@ impl Reader<'_> {
                 return Some([first].into_iter().chain(further).collect());
             }
         }
-        let text = "no compose.yaml in this directory or above it: name a file with -c";
+        let text = "no compose.yaml in this directory or above it: specify a file with -c";
         let at = Position::whole_file(shown(&self.source.directory));
         self.log.error(&at, "", text);
         None

@@ -56,11 +56,11 @@ pub(crate) fn check(item: &Item<'_>, service: &Service, project: &Project<'_>) {
         let mut others = mounts.iter().map(|other| &other.written);
         let outer = others.find(|it| it.is_local() && path_below(it.target(), target).is_some());
         let outer = outer
-            .map(|it| format!(" and that of {}", it.source))
+            .map(|it| format!(" and the mount of {}", it.source))
             .unwrap_or_default();
         mount.item.with_log(project.log).warn(format!(
-            "the volume keeps {target} as the first build made it, and hides later builds: remove this mount{outer}. If \
-             containers fill the volume themselves, add nocopy"
+            "the volume keeps {target} as it was in the first build, and hides later builds: remove this mount{outer}. \
+             If containers fill the volume themselves, add nocopy"
         ));
     }
 }

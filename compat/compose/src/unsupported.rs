@@ -40,7 +40,7 @@ pub(crate) fn report(field: &Item<'_>) -> bool {
     field.warn_ignored(match field.name {
         "cpu_count" | "cpu_percent" | "cpu_period" | "cpu_quota" | "cpu_rt_period"
         | "cpu_rt_runtime" | "cpu_shares" | "cpuset" => {
-            "the key has no effect: limit the processor time with cpus"
+            "the key has no effect: limit the CPU time with cpus"
         }
         "mem_swappiness" | "memswap_limit" | "oom_kill_disable" => {
             "the key has no effect: limit the memory with mem_limit"

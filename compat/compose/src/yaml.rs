@@ -284,7 +284,7 @@ impl<'a> Reader<'a> {
                 Value::List(_) | Value::Map(_) => {
                     return Err(Stopped(
                         key.at,
-                        "a key must be a text: put a value that begins with {{ in single quotes"
+                        "a key must be a string: put a value that begins with {{ in single quotes"
                             .to_owned(),
                     ));
                 }
@@ -344,7 +344,7 @@ impl<'a> Reader<'a> {
             }
             Value::Null => {}
             Value::Scalar { .. } => {
-                let text = "<< merges mappings: name an anchor of a mapping, as in <<: *common";
+                let text = "<< merges mappings: specify the anchor of a mapping, as in <<: *common";
                 self.log.error(&from.at, "<<", text);
             }
         }

@@ -4,7 +4,7 @@
 # after: inside app sh -c 'echo changed >>/users.json' && inside app cat /users.json
 # after: replace app && inside app cat /users.json
 # differs: host: replace app && inside app cat /users.json => first
-# warning: changes last as long as the container
+# warning: changes are lost when the container is replaced
 # manual: changes last as long as the container
 services:
   app: {image: probe, volumes: ["./users.json:/users.json"], command: [stat -c %a /users.json, cat /users.json]}

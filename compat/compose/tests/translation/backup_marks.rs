@@ -119,7 +119,7 @@ fn a_mark_without_effect_gets_a_warning() {
     for (keys, warning) in [
         (
             mount("type: bind, source: /srv, x-backup: true"),
-            "a path of the host",
+            "a host path",
         ),
         (mount("type: tmpfs, x-backup: true"), "a tmpfs"),
         (
@@ -136,7 +136,7 @@ fn a_mark_without_effect_gets_a_warning() {
         ),
         (
             mount("type: volume, x-backup: true") + ", deploy: {mode: global}",
-            "stays with one node",
+            "on a single node",
         ),
         (format!("{data}, x-backup: postgres"), "no effect here"),
         (

@@ -67,7 +67,7 @@ fn what_a_container_may_write_is_refused() {
     ] {
         let error = translated(services).map(drop).unwrap_err();
         assert!(error.contains(reason), "{error}");
-        assert!(error.contains("swarmlet volume restore or swarmlet cp"));
+        assert!(error.contains("`swarmlet volume restore` or `swarmlet cp`"));
     }
 }
 

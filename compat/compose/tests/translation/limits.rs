@@ -108,14 +108,14 @@ fn files_cannot_grow_without_end() {
     refused(
         &services(2, |n| format!("extends: s{}", 1 - n)),
         "",
-        "leads back to itself",
+        "circular include or extends",
     );
-    refused("include: [compose.yaml]", "", "leads back to itself");
+    refused("include: [compose.yaml]", "", "circular include or extends");
     refused("include: [1.yaml]", "", "more than 200 files");
     refused(
         "services: {a: {image: i, volumes: ['./links:/l']}}",
         "",
-        "too large to travel",
+        "too large to upload",
     );
 }
 

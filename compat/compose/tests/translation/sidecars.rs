@@ -51,7 +51,7 @@ fn a_sidecar_joins_the_task_with_its_resources_constraints_and_dependencies() {
         panic!("{:?}", stack.warnings);
     };
     assert!(
-        warning.to_string().contains("a sidecar follows"),
+        warning.to_string().contains("a sidecar takes this setting"),
         "{warning}"
     );
 }
@@ -102,7 +102,7 @@ fn each_mistake_has_one_error_at_its_key() {
     check(&[&plain, "app: {image: app, profiles: [x]}"], "not active");
     check(
         &["app: {image: app, network_mode: 'service:app'}"],
-        "none has one",
+        "in a cycle",
     );
     check(
         &[&plain, "app: {image: app, depends_on: [proxy]}"],
@@ -118,7 +118,7 @@ fn each_mistake_has_one_error_at_its_key() {
     );
     let completed = "{condition: service_completed_successfully}";
     let waiting = format!("db: {{image: db, depends_on: {{proxy: {completed}}}}}");
-    check(&[APP, &plain, &waiting], "only their whole task completes");
+    check(&[APP, &plain, &waiting], "does not complete separately");
     check(
         &[APP, &proxy(&format!("depends_on: {{app: {completed}}}"))],
         "sidecar shop_proxy: it waits for the completion of shop_app",

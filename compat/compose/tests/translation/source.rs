@@ -59,7 +59,7 @@ fn without_files_compose_looks_for_them() {
     );
     let error = translated(&[], nothing).unwrap_err();
     let text =
-        "/srv/My.Shop/web: no compose.yaml in this directory or above it: name a file with -c";
+        "/srv/My.Shop/web: no compose.yaml in this directory or above it: specify a file with -c";
     assert_eq!(error.to_string(), text);
 }
 
@@ -153,7 +153,7 @@ fn a_link_to_nothing_does_not_hide_the_other_files() {
     assert_eq!(names, ["web_conf-a", "web_conf-b"]);
     let warning = stack.warnings[0].to_string();
     assert!(
-        warning.contains("conf/.#b is left out: it is a link to nothing"),
+        warning.contains("conf/.#b is skipped, because it is a broken symbolic link"),
         "{warning}"
     );
 }

@@ -60,7 +60,7 @@ fn harmless_keys_get_no_warning() {
 #[test]
 fn a_path_gets_one_line() {
     let keys = |mount| format!("image: i, volumes: ['{mount}']");
-    check(&keys("./src:/src"), &[": ./src travels"], &[]);
+    check(&keys("./src:/src"), &[": ./src is uploaded"], &[]);
     check(
         &keys("./no.conf:/a.conf"),
         &[": ./no.conf does not exist"],
@@ -124,10 +124,10 @@ fn a_volume_over_the_result_of_a_build_gets_a_warning() {
     let modules = "volumes: ['./src:/app:ro', /app/node_modules]";
     check(
         &format!("build: ., {modules}"),
-        &["this mount and that of ./src"],
-        &["travels"],
+        &["this mount and the mount of ./src"],
+        &["is uploaded"],
     );
-    check(&format!("image: i, {modules}"), &[], &["travels"]);
+    check(&format!("image: i, {modules}"), &[], &["is uploaded"]);
     check(
         "build: ., volumes: [v:/var/www/html]",
         &["hides later builds"],
@@ -151,7 +151,10 @@ fn errors_have_advice_that_fits_the_key() {
     for (keys, part) in [
         (fixed("dns: [10.5.0.2]"), "publish 53:53/udp"),
         (fixed("extra_hosts: ['x:10.5.0.2']"), "aliases of a"),
-        (fixed("environment: [A=10.5.0.2]"), "takes only addresses"),
+        (
+            fixed("environment: [A=10.5.0.2]"),
+            "accepts only IP addresses",
+        ),
         (
             "volumes: ['v-{{.Task.Slot}}:/v']".to_owned(),
             "KEY: {name: \"v-{{.Task.Slot}}\"}",
