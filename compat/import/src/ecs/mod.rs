@@ -124,7 +124,7 @@ fn sort<'a>(
         return Err(invalid(
             file,
             format!(
-                "ECS has not described a service: {}. Check its name and --cluster",
+                "ECS could not describe a service: {}. Check its name and --cluster",
                 failure.peek()
             ),
         ));

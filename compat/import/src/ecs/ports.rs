@@ -69,7 +69,13 @@ pub(super) fn write(task: &Task<'_>, stack: &mut Stack, out: &mut Mapping) {
                     "the load balancer is not imported: register all hosts with the published port of {target} in a target group of the type instance, and copy its health check to x-check-http"
                 ));
             } else if task.has_network_mode("awsvpc") {
-                out.warn_at("ports", format!("no service names the balanced port, so {target} is published on every host: remove it if it is private"));
+                out.warn_at(
+                    "ports",
+                    format!(
+                        "no ECS service specifies the load balancer's port, so {target} is \
+                    published on every host: remove it if it is private"
+                    ),
+                );
             }
             out.push(
                 "ports",

@@ -22,7 +22,9 @@ pub(super) fn write(workload: &Workload<'_>, out: &mut Mapping) {
         .zip(workload.revision())
         .filter(|(running, given)| running.contains(':') && running != given)
     {
-        out.warn(format!("the service runs {running}, but this is {given}"));
+        out.warn(format!(
+            "the service runs {running}, but the imported task definition is {given}"
+        ));
     }
     if service
         .get("networkConfiguration/awsvpcConfiguration")

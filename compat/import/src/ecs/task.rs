@@ -64,7 +64,11 @@ pub(super) fn add(workload: &Workload<'_>, stack: &mut Stack) {
             .iter()
             .all(|one| one.get("portMappings").items().is_empty())
     {
-        main.warn_at("image", "this is a service, which restarts when it ends: for a task that runs once, set deploy.mode to replicated-job, and remove restart");
+        main.warn_at(
+            "image",
+            "this is a service, which restarts when it exits: for a task that runs once, set \
+            deploy.mode to replicated-job, and remove restart",
+        );
     }
     restart_always(&mut main);
     let sidecars = task.sidecars(stack, &mut main);
@@ -149,7 +153,13 @@ impl Task<'_> {
         for key in container::command(&one.field, stack, &mut out) {
             if !matches!(main.get("secrets"), Some(Node::List(own)) if own.contains(&key.as_str().into()))
             {
-                main.warn_at("secrets", format!("only a step had {key}, but a step shares the secrets of its service: to keep them apart, make it a job"));
+                main.warn_at(
+                    "secrets",
+                    format!(
+                        "only a pre_start step had {key}, but steps share the secrets of their \
+                    service: to keep them apart, make the step a job"
+                    ),
+                );
             }
             main.push("secrets", key);
         }
@@ -172,7 +182,7 @@ impl Task<'_> {
             let other = &self.containers.all[*index];
             if condition == "COMPLETE" {
                 out.warn(format!(
-                    "dependsOn COMPLETE: {} must now end with exit code 0",
+                    "dependsOn COMPLETE: {} must now exit with code 0",
                     other.name
                 ));
             }
@@ -263,12 +273,13 @@ fn undo_inheritance(container: &Field<'_>, main: &Mapping, step: &mut Mapping) {
         step.set("privileged", Node::Source("false".to_owned()));
     }
     if is_inherited(step, "user") && main.get("image") == step.get("image") {
-        step.warn("the container had the user of its image: if that is not root, write it here");
+        step.warn("the container ran as its image's default user: if that user is not root, specify it here");
         step.set("user", "root");
     }
     if is_inherited(step, "working_dir") {
         step.warn(
-            "the step has the working_dir of its service: add that of its image if it needs it",
+            "the step has the working_dir of its service: if it needs the working directory of its image, set \
+             working_dir",
         );
     }
     if main.get("read_only").is_some() && !container.get("readonlyRootFilesystem").is_on() {

@@ -117,7 +117,8 @@ fn share_with_step(
         None => {
             service.push("volumes", needed);
             Some(format!(
-                "only a step had {target}, but a step shares the mounts of its service: to keep them apart, make it a job"
+                "only a pre_start step had {target}, but steps share the mounts of their service: to keep them apart, \
+                 make the step a job"
             ))
         }
     }

@@ -60,7 +60,8 @@ pub(super) fn write(task: &Field<'_>, out: &mut Mapping) {
 fn environment(entries: &Field<'_>, out: &mut Mapping) {
     for entry in entries.texts() {
         let Some((name, value)) = entry.split_once('=') else {
-            out.warn(format!("{entry} has no value: it is unset only while the shell that deploys does not set it"));
+            out.warn(format!("{entry} has no value: if it is set in your shell when you deploy, the container gets \
+                that value"));
             *out.entry(&entry) = Node::Null;
             continue;
         };

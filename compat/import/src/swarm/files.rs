@@ -162,7 +162,8 @@ fn config(spec: &Field<'_>, name: &str, key: &str) -> Mapping {
         .ok();
     let Some(content) = bytes.and_then(|bytes| String::from_utf8(bytes).ok()) else {
         out.warn(format!(
-            "the content is no text: copy it with `docker config inspect -f '{{{{printf \"%s\" .Spec.Data}}}}' {name} | head -c -1 | swarmlet config create {name} -`"
+            "the content is not text: copy it with `docker config inspect -f '{{{{printf \"%s\" .Spec.Data}}}}' {name} \
+             | head -c -1 | swarmlet config create {name} -`"
         ));
         external(name, key, &mut out);
         return out;

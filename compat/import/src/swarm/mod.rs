@@ -94,7 +94,7 @@ impl Swarm<'_> {
 
 fn list(engine: &ReadEngine<'_>, path: &str) -> Result<Vec<Value>, ImportError> {
     serde_json::from_value(engine(path)?)
-        .map_err(|_| ImportError::Engine(format!("the engine's answer for {path} is no list")))
+        .map_err(|_| ImportError::Engine(format!("Docker's response for {path} is not a list")))
 }
 
 fn name_of(service: &Value) -> &str {
@@ -117,8 +117,8 @@ fn choose<'a>(
                 .map(|service| stack_of(service).unwrap_or(name_of(service))),
         );
         ImportError::NotFound(match Vec::from_iter(known).join(", ").as_str() {
-            "" => "Docker Swarm has no services: check which engine DOCKER_HOST names".to_owned(),
-            known => format!("{what}: name one of {known}"),
+            "" => "Docker Swarm has no services: check that DOCKER_HOST points to the right Docker Engine".to_owned(),
+            known => format!("{what}: specify one of {known}"),
         })
     };
     let mut chosen = match names {
@@ -158,7 +158,8 @@ fn note_of_ports(services: &[&Value]) -> Option<String> {
     let ports = BTreeSet::from_iter(ports.filter_map(|port| port["PublishedPort"].as_u64()));
     let ports = Vec::from_iter(ports.iter().map(ToString::to_string)).join(", ");
     (!ports.is_empty()).then(|| {
-        format!("Docker Swarm holds these ports until its services are removed: {ports}. On the same hosts, publish other ones in the file")
+        format!("Docker Swarm holds these ports until its services are removed: {ports}. On the same hosts, publish \
+            different ports in the file")
     })
 }
 

@@ -101,7 +101,9 @@ fn host_of_data<'a>(
         "" => format!("no task runs, so the host with the current data of {data} is unknown: add a constraint node.hostname == HOST"),
         hosts if is_per_replica => format!("the replicas have {data} on {hosts}: let all these hosts join before you deploy"),
         hosts => format!(
-            "tasks on {hosts} write to {data}. Let all these hosts join before you deploy. With one local volume, each host has other data: merge it. With shared storage that allows no other writers, stop the old service first"
+            "tasks on {hosts} write to {data}. Let all these hosts join before you deploy. If this is a local volume, \
+             each host has different data: merge it. With shared storage that allows no other writers, stop the old \
+             service first"
         ),
     });
     None

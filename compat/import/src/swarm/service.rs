@@ -98,7 +98,7 @@ fn mode(mode: &Field<'_>, out: &mut Mapping) {
     if kind.is_some_and(|kind| kind.ends_with("job")) {
         out.warn_at(
             "deploy",
-            "this job runs again when you deploy the file: remove it if it must not",
+            "this job runs again when you deploy the file: if it must not run again, remove it",
         );
     }
     if replicas == 0 {

@@ -165,7 +165,7 @@ fn a_service_gets_the_revision_that_it_runs() {
     let import = swarmlet_import::ecs(&[revision(9), service], "hosts").unwrap();
     assert_eq!(
         import.warnings,
-        ["services.a: the service runs f:7, but this is f:9"]
+        ["services.a: the service runs f:7, but the imported task definition is f:9"]
     );
 }
 

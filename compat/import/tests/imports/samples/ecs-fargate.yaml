@@ -15,8 +15,8 @@ services:
     environment:
       PRICE: '$$5 {{"{{"}}net}}'
       DB_PASSWORD: '{{secret "db_password"}}'
-    # WARNING: only a step had admin_url, but a step shares the secrets of its service: to keep them
-    # apart, make it a job
+    # WARNING: only a pre_start step had admin_url, but steps share the secrets of their service: to
+    # keep them apart, make the step a job
     secrets: [db_password, admin_url]
     healthcheck:
       test:

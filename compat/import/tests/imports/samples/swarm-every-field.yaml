@@ -9,7 +9,8 @@ services:
     command: ["600"]
     environment:
       Z: "1"
-      # WARNING: A has no value: it is unset only while the shell that deploys does not set it
+      # WARNING: A has no value: if it is set in your shell when you deploy, the container gets that
+      # value
       A:
     labels:
       b: "2"
@@ -161,7 +162,7 @@ secrets:
 
 configs:
   c:
-    # WARNING: the content is no text: copy it with `docker config inspect -f '{{printf "%s" .Spec.Data}}' c | head -c -1 | swarmlet config create c -`
+    # WARNING: the content is not text: copy it with `docker config inspect -f '{{printf "%s" .Spec.Data}}' c | head -c -1 | swarmlet config create c -`
     external: true
 
-# Docker Swarm holds these ports until its services are removed: 8080. On the same hosts, publish other ones in the file
+# Docker Swarm holds these ports until its services are removed: 8080. On the same hosts, publish different ports in the file

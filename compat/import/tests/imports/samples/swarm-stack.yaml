@@ -56,6 +56,6 @@ configs:
           return 200 $$host;
       }
 
-# Docker Swarm holds these ports until its services are removed: 8080. On the same hosts, publish other ones in the file
+# Docker Swarm holds these ports until its services are removed: 8080. On the same hosts, publish different ports in the file
 # if a deployment finds several copies of a volume, choose the one that Docker Swarm uses now:
 #   swarmlet volume use shop_data host2
