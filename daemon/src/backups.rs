@@ -15,8 +15,8 @@ use crate::daemon::Daemon;
 use crate::gate;
 use crate::node::{InitOptions, Origin};
 
-const NO_KEY: &str = "this host is in no cluster, so the restore needs the backup key: name its file \
-                      with --key-file, or set SWARMLET_BACKUP_KEY";
+const NO_KEY: &str = "this host is not in a cluster, so the restore needs the backup key: pass the key with \
+    --key-file, or set SWARMLET_BACKUP_KEY";
 
 pub(crate) struct BackupsService(Arc<Daemon>);
 
@@ -126,8 +126,8 @@ async fn on_new_host(
     let is_wanted = root.is_some_and(|root| ca_digest(root)[..] == request.root_digest[..]);
     if !request.root_digest.is_empty() && !is_wanted {
         return Err(Status::failed_precondition(
-            "the key opens the backup of another cluster than the one that was lost: restore that \
-             backup by hand, or store the right key",
+            "the key decrypts a backup of a different cluster, not of the lost cluster: restore that backup manually, \
+             or store the correct key",
         ));
     }
     let mut answer = describe(&backup);

@@ -37,7 +37,7 @@ pub(crate) async fn start(daemon: &Daemon, routes: Routes) -> Result<JoinHandle<
     );
     ensure!(
         engine.strip_prefix("unix://").map(Path::new) != Some(path),
-        "{engine} is swarmlet's own socket: unset DOCKER_HOST, or name the engine with --docker-host"
+        "{engine} is swarmlet's own socket: unset DOCKER_HOST, or specify Docker's socket with --docker-host"
     );
     let port = match &settings.docker_tls {
         Some((address, directory)) => Some(

@@ -29,13 +29,12 @@ use crate::view::{Active, Phase};
 const LEAD: Duration = Duration::from_secs(10);
 
 /// The error on a node that is in no cluster.
-const INACTIVE: &str = "This node is not part of a swarm, so there is no state to recover: run \
-                        `swarmlet init --force-new-cluster` on a remaining manager, or `swarmlet \
-                        init` to create a new swarm";
+const INACTIVE: &str = "This node is not part of a swarm, so there is no state to recover: on a remaining manager, run \
+    `swarmlet init --force-new-cluster`; to create a new swarm, run `swarmlet init`";
 
 /// The error on a worker.
-const WORKER: &str = "This node is a worker, which has no copy of the swarm's state: run `swarmlet \
-                      init --force-new-cluster` on a remaining manager";
+const WORKER: &str = "This node is a worker, which has no copy of the swarm's state: on a remaining manager, run \
+    `swarmlet init --force-new-cluster`";
 
 impl Daemon {
     /// Makes this node the only manager of its cluster and keeps its state.

@@ -176,7 +176,7 @@ async fn stop_all(runtime: Arc<dyn Runtime>, scope: Scope) -> Result<usize> {
     runtime
         .tidy_networks(&scope, &BTreeSet::new())
         .await
-        .context("cannot remove the node's networks from the engine")?;
+        .context("cannot remove the node's networks from Docker")?;
     Ok(all)
 }
 

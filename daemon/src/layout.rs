@@ -257,8 +257,8 @@ impl Layout {
     /// log and tasks stay until an administrator decides.
     fn damaged(&self, path: &Path, reason: &str) -> anyhow::Error {
         anyhow::anyhow!(
-            "{} is damaged: {reason}; nothing was changed: restore only this file from a backup, \
-             or move {} aside, join again and remove the old node (`swarmlet node rm --force`)",
+            "{} is damaged: {reason}; nothing was changed: restore only this file from a backup; or move {} aside, \
+             join again, and remove the old node with `swarmlet node rm --force NODE`",
             path.display(),
             self.root.display()
         )

@@ -111,7 +111,7 @@ async fn supervise(layout: &Layout, flags: &[OsString], socket: &Path) -> Result
 }
 
 fn start(flags: &[OsString], socket: &Path) -> Result<Child> {
-    let program = std::env::current_exe().context("cannot find the path of this program")?;
+    let program = std::env::current_exe().context("cannot find the path of the swarmlet binary")?;
     Command::new(program)
         .arg("daemon")
         .arg("--supervised")

@@ -215,7 +215,7 @@ pub(crate) enum ConnectError {
     #[error("connection refused")]
     Refused,
     /// No answer within this time.
-    #[error("no answer within {} ms", .0.as_millis())]
+    #[error("no response within {} ms", .0.as_millis())]
     TimedOut(Duration),
     /// The network is unreachable, or another network error occurred.
     #[error("{0}")]

@@ -60,9 +60,9 @@ const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(2);
 pub(crate) enum LinkError {
     #[error("the table has no relay of node {0}")]
     UnknownNode(String),
-    #[error("the relay of node {0} does not answer")]
+    #[error("the relay of node {0} is not responding")]
     Unanswered(String),
-    #[error("the relay of node {0} answers others, but not this request")]
+    #[error("the relay of node {0} responds to other requests, but not to this one")]
     Busy(String),
     #[error("too many datagrams wait for node {0}")]
     Full(String),
@@ -265,7 +265,7 @@ impl Peer {
         }
         tracing::warn!(
             node = self.node,
-            "the relay of a node does not answer, avoiding it"
+            "the relay of a node is not responding, avoiding it"
         );
         let peer = Arc::downgrade(self);
         tokio::spawn(async move {
@@ -273,7 +273,7 @@ impl Peer {
                 && !peer.is_replaced()
             {
                 if let Ok(stream) = peer.dial().await {
-                    tracing::info!(node = peer.node, "the relay of a node answers again");
+                    tracing::info!(node = peer.node, "the relay of a node responds again");
                     peer.is_silent.store(false, Ordering::Relaxed);
                     return Link { stream, peer }.give_back();
                 }

@@ -111,7 +111,12 @@ fn a_viewer_changes_nothing_reads_no_password_and_is_recorded() {
     let before = cluster.typed("service inspect shop_web lost");
 
     try_every_call(&alice);
-    cluster.refused(0, &["--socket", &alice, "service", "scale", "-d", "lost=3"], "Error: the key of alice may only view the cluster: ask an administrator to run this command");
+    cluster.refused(
+        0,
+        &["--socket", &alice, "service", "scale", "-d", "lost=3"],
+        "Error: the key of alice has \
+        read-only access: ask an administrator to run this command",
+    );
     assert_eq!(cluster.typed("service inspect shop_web lost"), before);
 
     for (line, expected) in [

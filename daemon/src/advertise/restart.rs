@@ -86,8 +86,8 @@ fn after_restart(
 pub(crate) fn missing(last: &NodeRecord) -> String {
     let name = last.interface.as_ref().map(|it| format!(" on {}", it.name));
     format!(
-        "this node waits for its address {}{}: restore the address, restart the daemon with another one in \
-         SWARMLET_LISTEN_ADDR, or run `swarmlet leave --force`",
+        "this node waits for its address {}{}: restore the address; or restart the daemon with another address in \
+         SWARMLET_LISTEN_ADDR; or run `swarmlet leave --force`",
         last.advertise.ip(),
         name.unwrap_or_default()
     )

@@ -133,7 +133,7 @@ impl Attendant {
             End::Exited => {}
             End::Stop(grace, answer) => {
                 if let Err(error) = stop(&self.process.control, grace).await {
-                    tracing::warn!(pid, %error, "killing a replaced balancer that does not answer");
+                    tracing::warn!(pid, %error, "killing a replaced balancer that is not responding");
                     // Its socket is in use, so it has not ended.
                     link::kill(pid);
                 }
@@ -244,7 +244,7 @@ impl Attendant {
             is_silent: false,
         });
         if before.is_silent {
-            tracing::info!(pid = self.process.pid, "a replaced balancer answers again");
+            tracing::info!(pid = self.process.pid, "a replaced balancer responds again");
         }
         self.changed.notify_one();
     }
@@ -257,8 +257,8 @@ impl Attendant {
             tracing::warn!(
                 pid = self.process.pid,
                 error,
-                "a replaced balancer does not answer: its connections continue. If this lasts, drain the node and kill \
-                 the process"
+                "a replaced balancer is not responding: its connections continue. If this lasts, drain the node and \
+                 kill the process"
             );
             self.changed.notify_one();
         }

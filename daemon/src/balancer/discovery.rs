@@ -100,7 +100,7 @@ pub(super) async fn look_at(control: &Path) -> io::Result<Found> {
     let error = match timeout(ANSWER_DEADLINE, Link::connect(control)).await {
         Ok(Ok(link)) => return Ok(Found::Answering(Box::new(link))),
         Ok(Err(error)) => error.into(),
-        Err(_) => anyhow!("no answer within {} s", ANSWER_DEADLINE.as_secs()),
+        Err(_) => anyhow!("no response within {} s", ANSWER_DEADLINE.as_secs()),
     };
     Ok(match process_at(control).await? {
         Some(process) => Found::Silent(process, error),

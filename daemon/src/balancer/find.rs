@@ -66,8 +66,8 @@ impl Owner {
             if found.current.is_none() && !self.can_succeed(process.pid) {
                 return Err(error).with_context(|| {
                     format!(
-                        "the balancer with process id {} forwards with its last table, but does not \
-                         answer: if this lasts, drain the node and kill the process",
+                        "the balancer with process id {} still forwards with its last routing table, but is not \
+                         responding: if this lasts, drain the node and kill the process",
                         process.pid
                     )
                 });
@@ -77,7 +77,7 @@ impl Owner {
             tracing::error!(
                 pid,
                 error = format!("{error:#}"),
-                "the balancer does not answer: another one takes its place"
+                "the balancer is not responding: replacing it"
             );
             self.superseded.push(Generation { pid, control }.into());
         }

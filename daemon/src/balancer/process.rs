@@ -77,7 +77,7 @@ fn spawn(launch: &Launch) -> Result<Child> {
 }
 
 fn program() -> Result<PathBuf> {
-    std::env::current_exe().context("cannot find the path of this program")
+    std::env::current_exe().context("cannot find the path of the swarmlet binary")
 }
 
 fn arguments(launch: &Launch) -> Vec<OsString> {

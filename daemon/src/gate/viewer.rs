@@ -61,7 +61,7 @@ pub(crate) async fn admit(
         .filter(|(rpc, message)| rpc.socket == Socket::Viewer && !guesses_label(rpc, message));
     let Some((rpc, message)) = allowed else {
         return refuse(format!(
-            "the key of {} may only view the cluster: ask an administrator to run this command",
+            "the key of {} has read-only access: ask an administrator to run this command",
             user.name
         ));
     };

@@ -51,7 +51,7 @@ pub(super) struct ChosenNetwork {
 /// Why a front has no turns.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Hold {
-    #[error("the kernel path has no other policy than round-robin")]
+    #[error("the kernel path supports only the round-robin policy")]
     Policy,
     #[error("the kernel path cannot prefer local tasks")]
     PreferLocal,
@@ -65,7 +65,7 @@ pub(super) enum Hold {
     NoAddress,
     #[error("a task runs on a node without a container network or an IPv4 address")]
     OutOfReach,
-    #[error("a task runs on another node, and the relay encrypts")]
+    #[error("a task runs on another node, and traffic between nodes is encrypted by the relay")]
     OtherHost,
     #[error("the daemon does not know its containers yet")]
     Starting,

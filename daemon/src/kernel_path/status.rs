@@ -41,7 +41,7 @@ impl Cause {
         match self {
             Self::Hold(Hold::Policy) => "set the service's --lb-policy to round-robin",
             Self::Hold(Hold::PreferLocal) => "update the service with --lb-prefer-local=false",
-            Self::Hold(Hold::NoAddress) => "give the daemon an --ingress-addr with IPv4",
+            Self::Hold(Hold::NoAddress) => "pass an IPv4 address to the daemon's --ingress-addr",
             Self::Hold(Hold::OutOfReach) => {
                 "run the service only on nodes with the Docker runtime and an advertised IPv4 address"
             }
@@ -50,21 +50,21 @@ impl Cause {
             )
             | Self::Withdrawn => "",
             Self::Obstacle(Obstacle::Unanswered(_)) => {
-                "open TCP port 2373 between the nodes; if it is open, run `swarmlet doctor` on that host"
+                "open TCP port 2373 between the nodes; if it is open, on that host run `swarmlet doctor`"
             }
             Self::Obstacle(Obstacle::NoKey) => "check that the node reaches the managers",
             Self::Obstacle(Obstacle::NoVeth(_)) => {
-                "replace the task (swarmlet service update --force)"
+                "to replace the task, run `swarmlet service update --force SERVICE`"
             }
             Self::Obstacle(Obstacle::TooLarge(_)) => {
                 "choose the kernel path for fewer ports and networks"
             }
             Self::Obstacle(Obstacle::NoUplink) => {
-                "give the daemon an --ingress-addr of an Ethernet device, or use the proxy for the port"
+                "set the daemon's --ingress-addr to an address of an Ethernet device, or use the proxy for the port"
             }
             Self::Obstacle(Obstacle::NoTurns | Obstacle::Unknown(_)) => "",
             Self::Unsupported(_) => {
-                "remove the cause and restart the daemon, or use the proxy for the port"
+                "fix the cause and restart the daemon, or use the proxy for the port"
             }
             Self::Failed(_) => {
                 "use Linux 6.1 or later, and run the daemon as root or with the unit of `swarmlet install`"

@@ -76,7 +76,7 @@ pub enum ClientError {
     #[error("the balancer did not respond within {} s", PATIENCE.as_secs())]
     TimedOut,
     /// The balancer uses another version of the protocol.
-    #[error("the balancer uses protocol version {theirs}, but this program uses version {ours}")]
+    #[error("the balancer uses protocol version {theirs}, but this binary uses version {ours}")]
     Protocol {
         /// The balancer's protocol version.
         theirs: u32,
@@ -84,7 +84,7 @@ pub enum ClientError {
         ours: u32,
     },
     /// The balancer could not process the request and reported why.
-    #[error("the balancer ended the connection: {message}")]
+    #[error("the balancer closed the connection: {message}")]
     Fault {
         /// The balancer's error message.
         message: String,

@@ -156,7 +156,7 @@ impl RawListener {
         if let Some(tls) = &self.tls {
             if tls.passthrough && (tls.raw || tls.certificate.is_some() || self.route.is_some()) {
                 return Some(
-                    "passthrough decrypts nothing: remove certificate, raw and route, or passthrough",
+                    "passthrough does not terminate TLS: remove certificate, raw and route, or remove passthrough",
                 );
             }
             if !tls.passthrough && tls.certificate.is_none() {

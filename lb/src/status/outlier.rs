@@ -43,7 +43,7 @@ impl fmt::Display for OutlierReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Failing => "fails more requests than its peers",
-            Self::Slow => "answers much more slowly than its peers",
+            Self::Slow => "responds much more slowly than its peers",
             Self::Silent => "does not answer",
         })
     }

@@ -103,7 +103,7 @@ impl Listener {
         } else if self.tls.as_ref().is_some_and(|tls| tls.raw) {
             "a route needs HTTP: remove raw, or the route".to_owned()
         } else if self.tls.is_some() && !route.hosts.is_empty() {
-            "a route with TLS has the names of tls: remove hosts".to_owned()
+            "a route with TLS takes its host names from tls: remove hosts".to_owned()
         } else {
             return Ok(());
         };

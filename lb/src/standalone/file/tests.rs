@@ -313,7 +313,10 @@ fn passthrough_and_trusted_headers_are_checked() {
     for (keys, expected) in [
         ("tls.names = ['a']", "certificate is missing"),
         ("tls.client_ca = 'a'", "with passthrough = true"),
-        (&format!("{passed}\nroute.path = '/a'"), "decrypts nothing"),
+        (
+            &format!("{passed}\nroute.path = '/a'"),
+            "does not terminate TLS",
+        ),
         ("route.trust_headers = ['X_A']", "digits and hyphens"),
         ("route.trust_headers = ['X-A']", "add trust_proxy"),
     ] {
