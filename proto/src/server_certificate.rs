@@ -51,7 +51,7 @@ pub enum Unusable {
     UnsupportedKey,
     /// The key belongs to another certificate.
     #[error(
-        "its key does not belong to its first certificate: put the server's certificate before those of authorities"
+        "its key does not belong to its first certificate: put the server's certificate before the CA certificates"
     )]
     OtherKey,
     /// A name is not among the subject alternative names.

@@ -52,8 +52,8 @@ pub fn ca_digest(root: &[u8]) -> [u8; 32] {
 pub enum InvalidToken {
     /// The text does not start with the prefix of a token.
     #[error(
-        "invalid join token: it must start with {PREFIX}-{VERSION}- (print it on a manager with \
-         `swarmlet join-token worker`)"
+        "invalid join token: it must start with {PREFIX}-{VERSION}-; to print the worker token, on a manager run \
+         `swarmlet join-token worker`"
     )]
     Prefix,
     /// The token has an unknown version.
@@ -232,8 +232,8 @@ mod tests {
 
     #[test]
     fn mistakes_are_named() {
-        let prefix = "it must start with SWMTKN-1- (print it on a manager with `swarmlet \
-                      join-token worker`)";
+        let prefix = "it must start with SWMTKN-1-; to print the worker token, on a manager run `swarmlet join-token \
+            worker`";
         refused("", prefix);
         refused("10.0.0.1:2377", prefix);
         refused(

@@ -159,7 +159,7 @@ impl Packer<'_> {
     fn add_entries(&mut self, path: &Path, name: &Path, found: &Metadata) -> io::Result<()> {
         let identity = (found.dev(), found.ino());
         if self.open.contains(&identity) {
-            let text = "it leads back to a directory above it";
+            let text = "it links to one of its parent directories";
             return Err(at(path)(io::Error::other(text)));
         }
         self.repeats += usize::from(!self.seen.insert(identity));

@@ -109,7 +109,10 @@ fn links_work_at_the_destination() {
     }
     symlink(&site, site.join("back")).unwrap();
     let error = packed(&site).unwrap_err().to_string();
-    assert!(error.contains("back: it leads back"), "{error}");
+    assert!(
+        error.contains("back: it links to one of its parent"),
+        "{error}"
+    );
 }
 
 #[test]

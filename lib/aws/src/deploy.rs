@@ -140,7 +140,7 @@ impl Client {
                 Err(error) => return Err(error.to_string()),
             }
         }
-        Err("it has not ended within an hour".to_owned())
+        Err("it did not finish within an hour".to_owned())
     }
 }
 

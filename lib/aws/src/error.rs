@@ -20,7 +20,7 @@ pub enum AwsError {
         message: String,
     },
     #[error(
-        "the instance metadata service answers {0}: enable it in the instance's metadata options"
+        "the instance metadata service responds with {0}: enable it in the instance's metadata options"
     )]
     Metadata(hyper::StatusCode),
     #[error("the instance has no IAM role: attach an instance profile")]
@@ -35,7 +35,7 @@ pub enum AwsError {
     Request(String),
     #[error("{0}")]
     PartSize(String),
-    #[error("the answer of AWS has no valid {0}")]
+    #[error("the response from AWS has no valid {0}")]
     Malformed(String),
     #[error("{0} is not the role of an EC2 instance")]
     NoInstance(String),
@@ -44,7 +44,8 @@ pub enum AwsError {
     )]
     ForeignParameter(String),
     #[error(
-        "the SSM parameter {0} leads new hosts to another cluster: if this one is the right one, stop the other one and delete the parameter"
+        "the SSM parameter {0} points new hosts to another cluster: if they should join this cluster, stop the other \
+         cluster and delete the parameter"
     )]
     OtherCluster(String),
     /// A role that is named as the principal would lose the trust when it is created anew.

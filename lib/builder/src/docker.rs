@@ -285,11 +285,11 @@ impl Docker {
             .ask(&["image", "inspect", "--format={{json .}}", "--", name])
             .await
             .map_err(|error| match error.to_string().contains("No such image") {
-                true => failed("the engine has no such image: build or pull it first"),
+                true => failed("Docker has no such image: build or pull it first"),
                 false => error,
             })?;
         serde_json::from_str(&text)
-            .map_err(|error| failed(format_args!("cannot read the engine's answer: {error}")))
+            .map_err(|error| failed(format_args!("cannot read Docker's response: {error}")))
     }
 
     /// Copies an image out of the engine: see [`Saved::append`]. `count` gets the number of bytes so far. This blocks.
@@ -381,7 +381,7 @@ impl Docker {
     async fn ask(&self, arguments: &[&str]) -> Result<String, DockerError> {
         let mut command = tokio::process::Command::from(self.command(arguments));
         let output = tokio::time::timeout(ANSWER, command.kill_on_drop(true).output()).await;
-        let silent = |_| DockerError::Unavailable("the engine does not respond".to_owned());
+        let silent = |_| DockerError::Unavailable("the Docker Engine does not respond".to_owned());
         answer(&output.map_err(silent)?.map_err(not_started)?)
     }
 }

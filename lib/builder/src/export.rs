@@ -223,7 +223,7 @@ mod tests {
         check("amd64", &["base", "app"], "amd64 base app");
         check("amd64 arm64", &["app"], "amd64 arm64 app");
         check("amd64 arm64", &["base"], "amd64 base");
-        check("arm64", &["base"], "the engine has not exported layer");
+        check("arm64", &["base"], "Docker did not export layer");
         check(
             "s390x",
             &[],

@@ -87,7 +87,7 @@ impl HttpClient {
         let reason = match tokio::time::timeout(deadline, exchange).await {
             Ok(Ok(response)) => return Ok(response),
             Ok(Err(error)) => root_cause(&*error),
-            Err(_) => format!("no answer within {deadline:?}"),
+            Err(_) => format!("no response within {deadline:?}"),
         };
         Err(Unreachable { host, reason })
     }
@@ -135,7 +135,7 @@ impl HttpClient {
 async fn host_connector() -> Result<TlsConnector, AnyError> {
     let loaded = tokio::task::spawn_blocking(rustls_native_certs::load_native_certs).await?;
     Ok(connector(loaded.certs)
-        .ok_or("the host has no trusted roots: install the package ca-certificates")?)
+        .ok_or("the host has no trusted root certificates: install the package ca-certificates")?)
 }
 
 fn connector(certificates: Vec<CertificateDer<'_>>) -> Option<TlsConnector> {

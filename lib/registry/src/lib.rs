@@ -251,7 +251,12 @@ async fn ask_program(
     };
     let output = tokio::time::timeout(HELPER_DEADLINE, run)
         .await
-        .map_err(|_| failed(format!("no answer within {} s", HELPER_DEADLINE.as_secs())))?
+        .map_err(|_| {
+            failed(format!(
+                "no response within {} s",
+                HELPER_DEADLINE.as_secs()
+            ))
+        })?
         .map_err(|error| failed(error.to_string()))?;
     if !output.status.success() {
         // Helpers write their error text to standard output.
@@ -262,7 +267,7 @@ async fn ask_program(
         return Err(failed(reason));
     }
     let answer: Answer = serde_json::from_slice(&output.stdout)
-        .map_err(|_| failed("its answer is malformed".to_owned()))?;
+        .map_err(|_| failed("its response is malformed".to_owned()))?;
     // This user name means that the secret is a token.
     let token = answer.username == "<token>";
     Ok(Some(Credentials {

@@ -129,5 +129,5 @@ async fn helpers_are_asked() {
         "{error}"
     );
     let error = helped("echo nonsense").await.unwrap_err().to_string();
-    assert!(error.ends_with("its answer is malformed"), "{error}");
+    assert!(error.ends_with("its response is malformed"), "{error}");
 }

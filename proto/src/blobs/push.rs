@@ -195,7 +195,7 @@ where
 {
     let end = Instant::now() + PATIENCE;
     loop {
-        let silent = |_| Err(Status::unavailable("the cluster does not answer"));
+        let silent = |_| Err(Status::unavailable("the cluster is not responding"));
         match timeout(PATIENCE, call()).await.unwrap_or_else(silent) {
             Ok(response) => return Ok(response.into_inner()),
             Err(status) if is_transient(&status) && Instant::now() < end => sleep(PAUSE).await,

@@ -109,7 +109,7 @@ pub(super) async fn dial(
         )),
         Err(_) => Err(io::Error::new(
             io::ErrorKind::TimedOut,
-            format!("no answer from {address} within {deadline:?}"),
+            format!("no response from {address} within {deadline:?}"),
         )),
     }
 }

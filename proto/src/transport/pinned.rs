@@ -37,8 +37,8 @@ pub enum JoinError {
     },
     /// The server's root certificate does not match the token.
     #[error(
-        "the certificate of the swarm at {address} does not match the digest in the join token (is \
-         it the token of another swarm? run `swarmlet join-token worker|manager` there)"
+        "the certificate of the swarm at {address} does not match the digest in the join token: to print this swarm's \
+         worker token, on that manager run `swarmlet join-token worker`"
     )]
     WrongDigest {
         /// The address.

@@ -231,8 +231,8 @@ async fn joining_names_the_mistake() {
     assert_eq!(
         error.to_string(),
         format!(
-            "the certificate of the swarm at {address} does not match the digest in the join token \
-             (is it the token of another swarm? run `swarmlet join-token worker|manager` there)"
+            "the certificate of the swarm at {address} does not match the digest in the join token: \
+             to print this swarm's worker token, on that manager run `swarmlet join-token worker`"
         )
     );
 

@@ -100,7 +100,7 @@ pub enum Error {
     Changed(PathBuf),
     /// An entry would be written outside the directory.
     #[error(
-        "the archive is refused: its entry {0:?} is absolute, contains \"..\" or leads through a link"
+        "the archive is rejected: its entry {0:?} is absolute, contains \"..\" or leads through a link"
     )]
     Outside(PathBuf),
     /// The stream has no end marker.

@@ -58,7 +58,7 @@ impl StoreError {
                     format!("bucket {bucket} does not exist: check the name, or create the bucket")
                 }
                 "InvalidAccessKeyId" | "SignatureDoesNotMatch" => format!(
-                    "the server refuses the credentials with {code}: check AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY"
+                    "the server rejects the credentials with {code}: check AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY"
                 ),
                 "PreconditionFailed" => {
                     "the object was replaced during the download: try again".to_owned()

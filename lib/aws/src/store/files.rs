@@ -26,7 +26,7 @@ impl NewFile {
         // A rename would replace a device or a pipe.
         let existing = fs::metadata(name).await;
         if name.ends_with('/') || existing.is_ok_and(|found| !found.is_file()) {
-            return Err(io::Error::other("it is not a regular file: name a file"));
+            return Err(io::Error::other("it is not a regular file: specify a file"));
         }
         // A link stays, and the file that it names is replaced.
         let path = fs::canonicalize(name).await.unwrap_or_else(|_| name.into());

@@ -268,7 +268,7 @@ async fn a_file_is_replaced_only_by_a_complete_one() {
     assert_eq!(reading.await.unwrap().unwrap(), "old");
     let error = store.check(&root).await.unwrap_err().to_string();
     assert!(
-        error.ends_with("it is not a regular file: name a file"),
+        error.ends_with("it is not a regular file: specify a file"),
         "{error}"
     );
 }

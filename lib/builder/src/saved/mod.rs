@@ -36,20 +36,20 @@ const MAX_FILES: usize = 20_000;
 const BUFFER_BYTES: usize = 256 << 10;
 
 /// The containerd store downloads a layer again only if nothing keeps its unpacked files.
-const REMEDY: &str = "remove all images with the same base from the engine, also those named swarmlet.local/*, run \
-                      `docker builder prune`, then pull or build it again";
+const REMEDY: &str = "remove all images with the same base image from Docker, including swarmlet.local/*; run `docker \
+    builder prune`; then pull or build the image again";
 
 /// Why an image cannot be read.
 #[derive(Debug, thiserror::Error)]
 pub enum ImageError {
     /// The archive contradicts its format or its digests.
-    #[error("the engine's archive of the image is damaged: {0}")]
+    #[error("Docker's archive of the image is damaged: {0}")]
     Damaged(String),
     /// The archive names this layer, and lacks its data.
-    #[error("the engine has not exported layer {0}: {REMEDY}")]
+    #[error("Docker did not export layer {0}: {REMEDY}")]
     Missing(Digest),
     /// The containerd store leaves out all blobs of an image if it lacks one.
-    #[error("the engine has not exported the data of the image: {REMEDY}")]
+    #[error("Docker did not export the data of the image: {REMEDY}")]
     Hollow,
     /// A temporary file cannot be written.
     #[error(

@@ -136,7 +136,7 @@ fn an_image_is_described_without_its_layers_and_gets_them_one_by_one() {
 fn a_manifest_without_its_configuration_gets_the_advice_for_missing_data() {
     let mut files = old_layout();
     files.remove(3);
-    assert!(shown(&archive(&files)).ends_with("then pull or build it again"));
+    assert!(shown(&archive(&files)).ends_with("then pull or build the image again"));
 }
 
 #[test]
