@@ -118,9 +118,9 @@ impl Manager {
         let saved = self.inner.images().save(&store, &state, &target).await;
         store.put_bytes(&target, &sealed).await.map_err(failed)?;
         let location = target.to_string();
-        let warnings = match saved
-            .map_err(|error| format!("{location} has the cluster, but not all its images: {error}"))
-        {
+        let warnings = match saved.map_err(|error| {
+            format!("{location} contains the cluster's state, but not all its images: {error}")
+        }) {
             Ok(lost) => lost,
             Err(text) if is_stale => vec![text],
             Err(text) => return Err(Status::failed_precondition(text)),
@@ -305,8 +305,8 @@ pub fn check_confirmed(
         return Ok(());
     }
     Err(Status::aborted(
-        "the cluster or the newest backup has changed since the question; nothing was restored: run \
-         the command again",
+        "the cluster or the newest backup changed while you were confirming, so nothing was restored: run the command \
+         again",
     ))
 }
 

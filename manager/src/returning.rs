@@ -162,7 +162,7 @@ impl Fetcher {
             .map_err(text)?;
         let saved = history
             .of_present_data()
-            .ok_or("the backup of its data is gone")?;
+            .ok_or("the backup of the volume's current data no longer exists")?;
         let download = store.get(&saved.location).await.map_err(text)?;
         // S3 may have been slow, and another restore may have given the volume to a node meanwhile.
         let now = self.raft.state();
@@ -190,8 +190,8 @@ async fn check_gone(state: &State, lost: &LostVolume) -> Result<(), String> {
     match aws.has_ended(instance).await.map_err(text)? {
         true => Ok(()),
         false => Err(format!(
-            "instance {instance} has newer data and is not terminated: start it, terminate it, or run \
-             `swarmlet volume restore`"
+            "instance {instance} has newer data and is not terminated: start or terminate the instance; or, to restore \
+             the older backup, run `swarmlet volume restore VOLUME`"
         )),
     }
 }

@@ -167,7 +167,7 @@ fn bad_files_and_keys_are_refused_before_anything_changes() {
         ("cut", "truncated"),
         ("text", "not a swarmlet backup"),
         ("empty", "backup"),
-        ("foreign", "does not open"),
+        ("foreign", "does not decrypt"),
         ("missing", "cannot read"),
         ("directory", "there is no backup of a cluster"),
     ] {

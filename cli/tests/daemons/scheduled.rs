@@ -135,7 +135,7 @@ fn sets_expire_only_after_a_success_and_failures_are_shown() {
     aws.account().denied.insert("s3:DeleteObject");
     fails(
         "cluster backups run",
-        "the new set is complete, but an old one stays",
+        "the new backup set is complete, but an old one could not be removed",
     );
     cluster.ok(0, &words("cluster update --backup-to none"));
     assert!(schedule(&cluster, 0).is_null());
@@ -235,7 +235,7 @@ fn the_time_of_day_and_rehearsals_stay_until_they_are_removed() {
         1,
         &words("cluster update --backup-to none --backup-verify"),
     );
-    assert!(said.contains("leave out"), "{said}");
+    assert!(said.contains("remove the other"), "{said}");
     let found = update("--backup-at none --backup-verify=false");
     assert!(
         found["At"].is_null() && found["Verifies"] == false,

@@ -71,9 +71,8 @@ impl Backup {
         let found = Self::find(source, &key, own.map(|cluster| &cluster.id)).await;
         found.map_err(|error| match error {
             Unopened::WrongKey => Status::failed_precondition(
-                "this cluster's key does not open the backup, so it is damaged or belongs to another \
-                 cluster: restore another cluster's backup on a host that is in no cluster, with \
-                 --key-file",
+                "this cluster's key does not decrypt the backup, which is damaged or belongs to another cluster: to \
+                 restore another cluster's backup, pass --key-file on a host that is not in a cluster",
             ),
             Unopened::Other(text) => Status::failed_precondition(text),
         })
@@ -143,7 +142,7 @@ impl Backup {
             let restore = format!("swarmlet volume restore {name}{prefix}");
             let Some(saved) = history.of_present_data() else {
                 let why = format!(
-                    "only other data of this name has a backup, which `{restore}` restores"
+                    "only another generation of this volume has a backup; to restore it, run `{restore}`"
                 );
                 self.manual
                     .extend(history.all().next().map(|_| (name, why)));
@@ -164,13 +163,13 @@ impl Backup {
                     .candidates()
                     .into_iter()
                     .find(|it| it.set != saved.set);
-                let other = other.map(|it| (it, "other data of this name"));
+                let other = other.map(|it| (it, "another generation of this volume"));
                 let larger = history
                     .larger_than(saved)
                     .map(|it| (it, "an earlier backup of more than twice the size"));
                 if let Some((other, what)) = larger.or(other) {
                     let remark = format!(
-                        "`swarmlet volume restore {name} {}` restores {what}",
+                        "to restore {what}, run `swarmlet volume restore {name} {}`",
                         other.location
                     );
                     self.manual.insert(name.clone(), remark);

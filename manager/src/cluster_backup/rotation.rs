@@ -80,7 +80,8 @@ impl RestoresService {
         }
         if !key.text.ends_with(sealed::key(state)?.to_text().as_str()) {
             return Err(Status::aborted(
-                "another command has just replaced the key: run `swarmlet cluster backup-key`, and keep that key",
+                "another command has just replaced the key: to print the new key that you must keep, run `swarmlet \
+                 cluster backup-key`",
             ));
         }
         let parsed = key.text.parse::<Key>();
@@ -122,7 +123,7 @@ async fn store(state: &State, key: &Key) -> Result<(), Status> {
             format!("{error}; the managers need docs/aws/restore-policy.json")
         }
         Ok(Err(error)) => error.to_string(),
-        Err(_) => "SSM does not answer: try again".to_owned(),
+        Err(_) => "SSM is not responding: try again".to_owned(),
     };
     Err(Status::failed_precondition(format!(
         "the leader cannot update the backup key in the parameter {}: {reason}",

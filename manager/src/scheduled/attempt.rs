@@ -90,7 +90,9 @@ impl Attempt<'_> {
         for old in backup_sets::expired(&sets, self.cluster, self.set, self.schedule.keep) {
             let removed = self.store.delete_set(old).await;
             removed.map_err(|error| {
-                format!("the new set is complete, but an old one stays: {error}")
+                format!(
+                    "the new backup set is complete, but an old one could not be removed: {error}"
+                )
             })?;
         }
         let prefix = &self.schedule.destination;
@@ -98,8 +100,12 @@ impl Attempt<'_> {
             .images
             .sweep(&self.store, prefix, self.cluster, self.set)
             .await;
-        swept
-            .map_err(|error| format!("the new set is complete, but unused layers stay: {error}"))?;
+        swept.map_err(|error| {
+            format!(
+                "the new backup set is complete, but unused image layers could not be removed: \
+                {error}"
+            )
+        })?;
         Ok(())
     }
 

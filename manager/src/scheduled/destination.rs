@@ -123,8 +123,9 @@ pub(super) fn unmounted(raft: &Raft, destination: &Location, mount: &str) -> Str
     let state = raft.state();
     let host = own_node(raft, &state).map_or("the leader", |node| &node.description.hostname);
     format!(
-        "{mount} is not mounted on {host}, so backups to {destination} would go to that host's own disk: mount it again, or \
-         accept that disk with `swarmlet cluster update --backup-accept-unmounted`; then run `swarmlet cluster backups run`"
+        "{mount} is not mounted on {host}, so backups to {destination} would go to that host's local disk: mount it \
+         again, or accept the local disk with `swarmlet cluster update --backup-accept-unmounted`; then run `swarmlet \
+         cluster backups run`"
     )
 }
 

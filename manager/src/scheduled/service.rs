@@ -44,7 +44,7 @@ impl BackupSchedules for ScheduleService {
             };
             if others != v1::ConfigureBackupsRequest::default() {
                 return Err(Status::invalid_argument(
-                    "--backup-to none ends scheduled backups: leave out the other --backup flags",
+                    "--backup-to none turns off scheduled backups: remove the other --backup flags",
                 ));
             }
             change(&self.0, |_| Ok(None)).await?;
@@ -124,7 +124,8 @@ impl BackupSchedules for ScheduleService {
         let state = self.state().await?;
         if backup_schedule::is_paused(&state, self.0.now()) {
             return Err(Status::failed_precondition(
-                "volumes are still returning from a backup: try again when `swarmlet volume ls` shows them on their new nodes",
+                "volumes are still being restored from a backup: try again when `swarmlet volume ls` shows them on \
+                 their new nodes",
             ));
         }
         let (now, mut set) = (self.0.now(), Timestamp::default());
@@ -147,7 +148,7 @@ impl BackupSchedules for ScheduleService {
             .filter(|schedule| schedule.destination.is_bucket());
         let Some((schedule, cluster)) = schedule.zip(state.cluster()) else {
             return Err(Status::failed_precondition(
-                "scheduled backups use no bucket",
+                "scheduled backups do not use an S3 bucket",
             ));
         };
         let probe = schedule.destination.join(cluster.id.as_str()).join("probe");
@@ -164,7 +165,7 @@ impl BackupSchedules for ScheduleService {
             ("", Some(schedule)) => schedule.destination.clone(),
             ("", None) => {
                 return Err(Status::failed_precondition(
-                    "there are no scheduled backups: name the place to list",
+                    "there are no scheduled backups: specify the backup location to list",
                 ));
             }
             (given, _) => location(given)?,

@@ -124,7 +124,7 @@ impl Attempt<'_> {
                 Ok(done) => tracing::info!("{}", done.summary),
                 Err(error) => failures.push((
                     format!("volume {name}"),
-                    format!("it is stored, but could not be verified, so old sets stay: {error}"),
+                    format!("the backup is stored, but could not be verified, so old backup sets are kept: {error}"),
                 )),
             }
         }
@@ -137,7 +137,7 @@ impl Attempt<'_> {
         work: impl Future<Output = Result<T, VolumeError>>,
     ) -> Result<T, Failure> {
         let limit = limit.max(self.schedule.interval);
-        let late = |_| format!("it did not end within {} h", limit.as_secs() / 3600);
+        let late = |_| format!("it timed out after {} h", limit.as_secs() / 3600);
         Ok(timeout(limit, Box::pin(work)).await.map_err(late)??)
     }
 }

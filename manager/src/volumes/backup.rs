@@ -173,13 +173,16 @@ impl Volumes {
         if is_spooled {
             driven.run(release).await?;
             held = driven.held_for();
-            self.note(format!("volume {name} is released; storing the copy"));
+            self.note(format!(
+                "the tasks of volume {name} can start again; storing the copy"
+            ));
             node.send(recorded(state, name, Kind::Unspool(NOTHING)))
                 .await?;
             writer = seal(&mut node, header, key.clone(), output).await?;
         } else {
             self.note(format!(
-                "{} has no room for a temporary copy of volume {name}, so its tasks wait until the backup is stored",
+                "{} has too little disk space for a temporary copy of volume {name}, so the volume's tasks stay \
+                 stopped until the backup is stored",
                 node.hostname
             ));
             let pack = recorded(state, name, Kind::Pack(v1::VolumePack { stopped: true }));
@@ -191,7 +194,10 @@ impl Volumes {
             held = driven.held_for();
         }
         let (files, held) = (found.files, seconds(held));
-        let summary = format!("{files} files, {}, held for {held}", size(found.bytes));
+        let summary = format!(
+            "{files} files, {}, tasks stopped for {held}",
+            size(found.bytes)
+        );
         Ok((writer, VolumeDone::new(summary, services)))
     }
 }

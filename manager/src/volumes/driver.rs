@@ -67,7 +67,7 @@ impl Volumes {
         match timeout(BUSY_WAIT, states.wait_for(|it| busy(it).is_none())).await {
             Ok(Ok(state)) => Ok(state.clone()),
             _ => Err(failed(format_args!(
-                "{other} has not ended within {minutes} minutes: try again when it has"
+                "{other} did not finish within {minutes} minutes: try again when it has finished"
             ))),
         }
     }
@@ -105,7 +105,9 @@ impl Volumes {
         let applied = states.wait_for(|state| state.version() >= version);
         match timeout(LEASE, applied).await.is_ok() {
             true => Ok(()),
-            false => Err(failed("this manager lags behind the leader: use another")),
+            false => Err(failed(
+                "this manager lags behind the leader: use another manager",
+            )),
         }
     }
 
@@ -268,8 +270,8 @@ impl Driven {
         let explained = |error: VolumeError| failed(self.with_stranded(error.to_string()));
         ended.map(|result| result.map_err(explained)).unwrap_or_else(|_| {
             Err(failed(format_args!(
-                "the data is complete, but its node has not confirmed the installation. The {} continues when the \
-                 node answers: see `swarmlet node ls`",
+                "all data is copied, but the node has not confirmed that it is in place. The {} continues when the \
+                 node responds: see `swarmlet node ls`",
                 self.operation.kind
             )))
         })

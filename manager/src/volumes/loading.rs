@@ -80,17 +80,17 @@ impl Loading {
         let carried = request.load_with.as_deref().or(opened.label(LOAD));
         let Some(command) = carried.map(str::to_owned).or_else(|| loader.command()) else {
             return Err(failed(format_args!(
-                "this backup is the output of `{}`, and neither it nor the volume has a load command, so nothing has \
-                 changed: use `swarmlet volume restore` with --load-with COMMAND for an empty volume, or with \
-                 --load COMMAND for the running task",
+                "this backup is a dump from `{}` and no load command is set, so nothing has changed: to load it into \
+                 an empty volume, restore with --load-with COMMAND; to load it into the running task, restore with \
+                 --load COMMAND",
                 opened.label(DUMP).unwrap_or("a command"),
             )));
         };
         let target = operation.target.as_ref().and_then(|id| state.node(id));
         if let Some(node) = target.filter(|node| !schema::can_load(state, node)) {
             return Err(failed(format_args!(
-                "a dump needs this version of swarmlet on {} and on all managers: finish the upgrade, or pass the dump \
-                 to the running task with `swarmlet volume restore --load COMMAND`",
+                "a dump needs this version of swarmlet on {} and on all managers: finish the upgrade; or load the dump \
+                 into the running task with `swarmlet volume restore --load COMMAND VOLUME`",
                 node.description.hostname
             )));
         }
@@ -126,7 +126,7 @@ impl Loading {
             service, command, ..
         } = self;
         format!(
-            "Service {service} answers no client until `{command}` has loaded the dump into an empty volume."
+            "Service {service} is unavailable until `{command}` has loaded the dump into an empty volume."
         )
     }
 
@@ -211,7 +211,10 @@ impl Volumes {
         dump_bytes: u64,
     ) -> Result<v1::VolumeReply> {
         if let Some(marked) = &loading.marked {
-            self.note(format!("the backup has its own load command; to use the present one, pass --load-with and: {marked}"));
+            self.note(format!(
+                "using the load command stored in the backup; to use the current x-backup setting \
+                instead, pass --load-with with this value: {marked}"
+            ));
         }
         let (id, service) = (loader::job_id(&operation.id), &loading.service);
         self.note(format!(
@@ -254,15 +257,15 @@ impl Volumes {
         files.warnings = warnings;
         if sizes.is_pair && !loading.has_passwords && operation.kind != OperationKind::Verify {
             files.warnings.push(format!(
-                "the database of service {service} did not answer, so accounts got the passwords of the dump: \
-                 set those again that have changed since"
+                "the database of service {service} did not respond, so its accounts now have the passwords from the \
+                 dump: reset any password that changed after the backup"
             ));
         }
         sizes.left = volume_size(&files);
         match sizes.shortfall(size) {
             Some(reason) if !loading.allows_empty => Err(failed(format_args!(
-                "the load has left next to nothing: {reason}. The volume is unchanged: pass a working command with \
-                 --load-with. If the result is right, {} accepts it",
+                "loading the dump produced almost no data: {reason}. The volume is unchanged: pass a working command \
+                 with --load-with; if the result is correct, run {}",
                 loader::retry_command(operation.kind, &loading.volume, "--allow-empty")
             ))),
             _ => Ok(files),
@@ -279,15 +282,14 @@ impl Volumes {
         let objects = error.split_once(ONLY_SECONDARY);
         if let Some((_, objects)) = objects.filter(|_| Dump::is_pair(&loading.command)) {
             return failed(format_args!(
-                "{objects}. The volume is unchanged: {} loads the rows without these objects",
+                "{objects}. The volume is unchanged: to load the rows without these objects, run {}",
                 loader::retry_command(operation.kind, &loading.volume, "--skip-failed")
             ));
         }
         let said = self.last_output(operation).await.unwrap_or_default();
         failed(format_args!(
-            "{error}{said}. The volume is unchanged: try again, another backup with `volume restore --set`, \
-             or another command with `volume restore --load-with`. \
-             A container that needs its network or its steps takes `volume restore --load`"
+            "{error}{said}. The volume is unchanged: try again; restore another backup with --set, or use another load \
+             command with --load-with; if the container needs its network or its pre_start steps, restore with --load"
         ))
     }
 

@@ -67,7 +67,7 @@ pub enum VolumeError {
     #[error("{0}")]
     Unconfirmed(String),
     /// Nothing has changed, because several backups could be meant. It describes each by the name of its set.
-    #[error("several backups could be meant")]
+    #[error("several backups match")]
     Undecided(BTreeMap<String, String>),
     /// Any other reason.
     #[error("{0}")]

@@ -95,8 +95,8 @@ impl Volumes {
         let services = driven.run(work).await?;
         driven.installed().await?;
         let summary = format!(
-            "Moved {what} from {from} to {to}, held for {}. The old data stays on {from}, and is not used again: \
-             `swarmlet volume rm --node {from} {}` deletes it.",
+            "Moved {what} from {from} to {to}, tasks stopped for {}. The old copy stays on {from} and is no longer \
+             used. To delete it, run `swarmlet volume rm --node {from} {}`.",
             seconds(driven.held_for()),
             operation.volumes.join(" ")
         );
@@ -115,7 +115,7 @@ impl Ends<'_> {
         if other.files > 0 && !request.replace {
             return Err(VolumeError::Unconfirmed(format!(
                 "{} already has a volume {name} with {} files ({}), which the cluster does not use. The move deletes \
-                 them.",
+                 these files.",
                 self.target.hostname,
                 other.files,
                 size(other.bytes)

@@ -116,7 +116,7 @@ impl Volumes {
         let state = self.free(name).await?;
         let task = running_user(&state, name).map_err(|refused| {
             failed(format_args!(
-                "{refused}. With --load-with in place of --load, no task needs to run"
+                "{refused}. To restore without a running task, pass --load-with instead of --load"
             ))
         })?;
         let mut node = self.connect(&planned(task.node.as_ref())?).await?;
@@ -242,11 +242,13 @@ impl Volumes {
                 "will be"
             };
             said.push(format!(
-                "The earlier data {is} in volume {kept}: `swarmlet volume rm --node {hostname} {kept}` deletes it."
+                "The earlier data {is} in volume {kept}. To delete it, run `swarmlet volume rm --node {hostname} \
+                 {kept}`."
             ));
         }
         if is_outdated && state.backup_schedule().is_some() {
-            said.push("A newer backup has the data that was replaced: check the volume, then run `swarmlet cluster backups run`.".to_owned());
+            said.push("A newer backup still contains the data that this restore replaced: check the volume, then run \
+                `swarmlet cluster backups run`.".to_owned());
         }
         Ok(VolumeDone {
             warnings: staged.warnings,
@@ -346,7 +348,7 @@ fn loss(
             Some(_) => "kept in another volume",
             None => "deleted",
         };
-        format!("The {files} files ({bytes}) that it has on {hostname} are {fate}.")
+        format!("The {files} files ({bytes}) now in the volume on {hostname} will be {fate}.")
     });
     let parts: Vec<String> = deleted.into_iter().chain(left).collect();
     (!parts.is_empty()).then(|| parts.join(" "))

@@ -172,7 +172,8 @@ async fn restore(volumes: Volumes, mut link: Link) -> Result<v1::VolumeDone> {
     let given = match asked.location.as_deref() {
         None => return Ok(message(volumes.restore(&request, &key, link.input.reader()).await?)),
         Some("") => usual_place(&*volumes.current().await, &asked.name).ok_or_else(|| {
-            failed("the cluster makes no scheduled backups, and knows none in a bucket: name a file or s3://BUCKET/PREFIX")
+            failed("the cluster has no scheduled backups, and no known backup in a bucket: specify a file or \
+                s3://BUCKET/PREFIX")
         })?,
         Some(given) => bucket(given)?,
     };
@@ -202,7 +203,7 @@ async fn restore_stored(
         (true, None) => (given, None, Vec::new()),
         (true, Some(_)) => {
             return Err(failed(format_args!(
-                "{given} is one backup: leave out --set, or name a prefix"
+                "{given} is a single backup: remove --set, or specify a prefix"
             )));
         }
     };

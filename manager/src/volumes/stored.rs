@@ -120,8 +120,8 @@ impl Volumes {
         self.tell(Kind::Set(saved.set_name()));
         let warning = history.larger_than(saved).map(|larger| {
             format!(
-                "This backup has {}, less than half of an earlier one ({}). If data is missing, take that one with \
-                 --set {}.",
+                "This backup has {}, less than half of an earlier one ({}). If data is missing, restore the earlier \
+                 backup with --set {}.",
                 size(saved.bytes),
                 size(larger.bytes),
                 larger.set_name()
@@ -174,7 +174,7 @@ fn named<'a>(history: &'a History, set: &str, prefix: &Location) -> Result<&'a S
         .ok_or_else(|| {
             let newest: Vec<String> = history.all().take(5).map(Saved::set_name).collect();
             failed(format_args!(
-                "{prefix} has no set {name:?} with this volume; the newest ones are {}",
+                "{prefix} has no backup set {name:?} with this volume; the newest ones are {}",
                 newest.join(", ")
             ))
         })
@@ -187,8 +187,8 @@ fn undecided(
 ) -> VolumeError {
     let describe = |saved: &Saved| {
         let whose = match history.is_present(saved) {
-            true => format!("the data that the volume has had since {}", saved.data),
-            false => "data that the volume had before".to_owned(),
+            true => format!("the volume's current generation, since {}", saved.data),
+            false => "an earlier generation of the volume".to_owned(),
         };
         let shrunk = history
             .larger_than(saved)
@@ -203,7 +203,7 @@ fn undecided(
         .iter()
         .map(|it| format!("{} ({})", it.location, describe(it)));
     failed(format_args!(
-        "its backups have different data, so name one of them: {}",
+        "several backups of the volume have different contents, so specify one of them: {}",
         objects.collect::<Vec<_>>().join("; ")
     ))
 }

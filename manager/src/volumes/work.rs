@@ -36,7 +36,7 @@ impl Volumes {
             let left = until.since(self.raft.now());
             if left.is_zero() {
                 self.note(format!(
-                    "the wait for {tasks} is over: this work is stopped before its end"
+                    "timed out waiting for {tasks}: stopping the unfinished work"
                 ));
                 break;
             }
@@ -45,7 +45,8 @@ impl Volumes {
                 let left =
                     Value::Duration(Duration::from_secs(left.saturating_add(LOOK).as_secs()));
                 self.note(format!(
-                    "waiting for {tasks} to finish with {subject}; what still runs in {left} is stopped (--max-wait)"
+                    "waiting for {tasks} to finish with {subject}; tasks still running in {left} will be stopped \
+                     (--max-wait)"
                 ));
             }
             sleep(LOOK).await;

@@ -54,7 +54,7 @@ fn a_failed_view_or_an_old_password_does_not_cost_the_rows() -> Result<()> {
 
     shop.sql("DROP MATERIALIZED VIEW m; INSERT INTO orders SELECT generate_series(1, 9000)")?;
     shop.ok("swarmlet volume backup shop_data all.backup --dump 'pg_dumpall -U app' --load 'cat >/dev/null'")?;
-    shop.refused(&format!("{RESTORE} all.backup"), "next to nothing")?;
+    shop.refused(&format!("{RESTORE} all.backup"), "almost no data")?;
     ensure!(shop.first_rows()? == FIRST_ROWS);
     shop.ok("swarmlet volume verify shop_data all.backup --load-with 'psql -U app shop'")?;
     Ok(())
@@ -101,7 +101,7 @@ fn a_load_that_redis_overwrites_fails() -> Result<()> {
              --label-add 'swarmlet.backup-load.cache=cat >/data/dump.rdb'
          swarmlet cluster update --backup-to $PWD/sets --backup-verify"
     ))?;
-    shop.refused("swarmlet cluster backups run", "next to nothing")?;
+    shop.refused("swarmlet cluster backups run", "almost no data")?;
     follow_advice(&shop, &error)?;
     has_keys(0)
 }

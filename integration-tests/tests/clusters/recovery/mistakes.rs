@@ -244,9 +244,9 @@ fn the_load_leaves_nothing(shop: &Shop) -> Result<()> {
     shop.ok("swarmlet volume backup shop_data lost.backup --dump 'pg_dumpall -U app' --load 'cat >/dev/null'")?;
     shop.refused(
         "swarmlet volume verify shop_data lost.backup",
-        "next to nothing",
+        "almost no data",
     )?;
-    shop.refused(&format!("{RESTORE} lost.backup"), "next to nothing")
+    shop.refused(&format!("{RESTORE} lost.backup"), "almost no data")
         .map(drop)
 }
 
