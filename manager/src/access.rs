@@ -50,8 +50,7 @@ pub(crate) enum Refusal {
     },
     /// The node was removed from the state.
     #[error(
-        "node {node} was removed from the swarm. Run `swarmlet leave --force` on it, then \
-         `swarmlet join`"
+        "node {node} was removed from the swarm: on that node, run `swarmlet leave --force`; then run `swarmlet join`"
     )]
     RemovedNode {
         node: String,
@@ -66,8 +65,8 @@ pub(crate) enum Refusal {
     UnknownNode(String),
     /// The node was a manager when another manager recovered the cluster without it.
     #[error(
-        "node {node} was a manager when the swarm was recovered without it (`swarmlet init \
-         --force-new-cluster`). Run `swarmlet leave --force` on it, then `swarmlet join`"
+        "node {node} was a manager when the swarm was recovered without it (`swarmlet init --force-new-cluster`): on \
+         that node, run `swarmlet leave --force`; then run `swarmlet join`"
     )]
     SupersededNode {
         node: String,

@@ -73,7 +73,7 @@ impl BulkService {
         };
         link.ok_or_else(|| {
             Status::unavailable(format!(
-                "node {hostname} does not answer: see `swarmlet node ls`"
+                "node {hostname} is not responding: see `swarmlet node ls`"
             ))
         })
     }

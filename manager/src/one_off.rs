@@ -38,8 +38,8 @@ impl OneOffs for OneOffsService {
         let size = v1::ServiceSpec::from(&spec).encoded_len();
         if size > MAX_SPEC_BYTES {
             return Err(Status::invalid_argument(format!(
-                "the command and its service have {size} bytes, at most {MAX_SPEC_BYTES}: send the \
-                 data to its standard input"
+                "the command and its service have {size} bytes, but the limit is {MAX_SPEC_BYTES}: pass large data \
+                 through standard input"
             )));
         }
         schema::check(&state, self.features, Asked::Service(&spec))

@@ -21,8 +21,8 @@ const LEADER_WAIT: Duration = Duration::from_secs(3);
 pub enum NotAlone {
     /// The swarm has a leader.
     #[error(
-        "the swarm has a leader (the manager at {0}), so no recovery is needed: remove lost \
-         managers with `swarmlet node rm --force NODE`, or `swarmlet node demote NODE`"
+        "the swarm has a leader (the manager at {0}), so no recovery is needed: remove lost managers with `swarmlet \
+         node rm --force NODE`; or demote them with `swarmlet node demote NODE`"
     )]
     Leader(SocketAddr),
     /// This is the only manager, and it leads.
@@ -33,9 +33,8 @@ pub enum NotAlone {
     OnlyManager,
     /// Enough managers are reachable to elect a leader soon.
     #[error(
-        "{present} of {voters} managers are reachable, and {needed} are enough to elect a leader: \
-         wait for the election (`swarmlet node ls`), then remove lost managers with `swarmlet node \
-         rm --force NODE`"
+        "{present} of {voters} managers are reachable, and {needed} are enough to elect a leader: wait until a leader \
+         appears in `swarmlet node ls`; then remove lost managers with `swarmlet node rm --force NODE`"
     )]
     Majority {
         /// Number of reachable managers.

@@ -27,8 +27,8 @@ pub(crate) fn admit(
                 && silence < patience =>
         {
             Err(Status::failed_precondition(format!(
-                "node {node} is connected from {original}, and the host at {copy} has a copy of its \
-                 state directory: delete that directory at {copy}, then run `swarmlet join` there",
+                "node {node} is connected from {original}, and the host at {copy} has a copy of its state directory: \
+                 delete that directory at {copy}, then on that host run `swarmlet join`",
                 original = speaker.address,
                 copy = new.address
             )))

@@ -93,7 +93,7 @@ fn a_validation_is_requested_once_and_outlasts_its_leader() {
     site.server.lock().mood = Mood::Unwilling;
     site.fails(
         "certificate renew shop.example",
-        "the authority refused: the account is paused",
+        "the certificate authority rejected the request: the account is paused",
     );
     site.end();
 }
@@ -143,7 +143,7 @@ fn slow_an_authority_can_ask_for_a_renewal_and_its_failures_cost_no_certificate(
     site.server.lock().mood = Mood::Down;
     site.fails(
         "certificate renew shop.example",
-        "the authority is unavailable",
+        "the certificate authority is unavailable",
     );
     site.page(NAME, |page| page.certificate == present);
     site.server.lock().mood = Mood::Working;
@@ -177,11 +177,11 @@ fn slow_an_authority_can_ask_for_a_renewal_and_its_failures_cost_no_certificate(
     let url = other.lock().url("directory");
     site.fails(
         &format!("certificate authority --roots=DIR/root {url}"),
-        "add --replace",
+        "pass --replace",
     );
     site.fails(
         &format!("certificate authority {url}"),
-        "cannot use the authority",
+        "cannot use the certificate authority",
     );
     site.fails(
         "certificate authority letsencrpyt",

@@ -214,7 +214,7 @@ fn pushing_refuses_and_continues(store: &Store, layer: &Content) {
         bytes: 1 << 60,
     };
     let error = store.offer(huge, layer).unwrap_err().to_string();
-    assert!(error.starts_with("there is no room for"), "{error}");
+    assert!(error.starts_with("not enough disk space for"), "{error}");
     let wrong = Offer {
         digest: digest_of(b"other"),
         bytes,

@@ -287,14 +287,13 @@ fn refusals_say_who_and_why() {
     );
     assert_eq!(
         refusal(peer(REMOVED, Role::Manager)),
-        "node 0000000000000000000000004 was removed from the swarm. Run `swarmlet leave --force` \
-         on it, then `swarmlet join`"
+        "node 0000000000000000000000004 was removed from the swarm: on that node, run `swarmlet leave --force`; then \
+         run `swarmlet join`"
     );
     assert_eq!(
         refusal(peer(LEFT_BEHIND, Role::Manager)),
-        "node 0000000000000000000000006 was a manager when the swarm was recovered without it \
-         (`swarmlet init --force-new-cluster`). Run `swarmlet leave --force` on it, then `swarmlet \
-         join`"
+        "node 0000000000000000000000006 was a manager when the swarm was recovered without it (`swarmlet init \
+         --force-new-cluster`): on that node, run `swarmlet leave --force`; then run `swarmlet join`"
     );
     let lagging = decide(
         "/swarmlet.v1.Control/ListNodes",

@@ -11,35 +11,37 @@ use swarmlet_proto::server_certificate::Unusable;
 pub(crate) enum AcmeError {
     #[error("invalid URL {0:?}: expected https://HOST/PATH")]
     Url(String),
-    #[error("the file of roots contains no certificate in PEM")]
+    #[error("the root certificate file contains no PEM certificate")]
     InvalidRoots,
     #[error("the leader {0}")]
     Unreachable(#[from] swarmlet_http_client::Unreachable),
-    #[error("the authority is unavailable: {reason}")]
+    #[error("the certificate authority is unavailable: {reason}")]
     Unavailable {
         reason: String,
         retry_after: Duration,
     },
-    #[error("the server's answer is not valid ACME: {0}")]
+    #[error("the server's response is not valid ACME: {0}")]
     Protocol(String),
-    #[error("the authority refused: {0}")]
+    #[error("the certificate authority rejected the request: {0}")]
     Refused(String),
-    #[error("the authority does not know the URL: {0}")]
+    #[error("the certificate authority does not know the URL: {0}")]
     NotFound(String),
     #[error(
-        "the authority could not validate the name: {0}. Check that its A and AAAA records lead to the nodes, and that \
-         port 443 is open to the internet as plain TCP"
+        "the certificate authority could not validate the name: {0}. Check that its A and AAAA records point to the \
+         nodes, and that port 443 is open to the internet as plain TCP"
     )]
     NotValidated(String),
     #[error(
-        "the authority does not offer the challenge tls-alpn-01: choose another one, or use cert=SECRET"
+        "the certificate authority does not offer the challenge tls-alpn-01: choose another CA, or use cert=SECRET"
     )]
     NoChallenge,
-    #[error("the balancer of {0} has not acknowledged the challenge: run `swarmlet doctor` there")]
+    #[error(
+        "the balancer of {0} has not acknowledged the challenge: on that node, run `swarmlet doctor`"
+    )]
     NotAcknowledged(String),
-    #[error("the authority has not completed the order yet")]
+    #[error("the certificate authority has not completed the order yet")]
     Slow,
-    #[error("the authority issued an unusable certificate: {0}")]
+    #[error("the certificate authority issued an unusable certificate: {0}")]
     Unusable(#[from] Unusable),
     #[error("cannot create a key or a request: {0}")]
     Key(#[from] rcgen::Error),

@@ -28,7 +28,7 @@ pub(crate) async fn in_time<T>(
 ) -> Result<T, Status> {
     let silent = |_| {
         Status::failed_precondition(format!(
-            "{service} does not answer the leader: check its route to AWS, and try again"
+            "{service} is unreachable from the leader: check the leader's route to AWS, and try again"
         ))
     };
     timeout(USER_WAIT, call).await.map_err(silent)?

@@ -71,7 +71,8 @@ pub(super) async fn verify(
         }
         if !trust.roles().any(|listed| listed == role) {
             return Err(Status::unauthenticated(format!(
-                "the cluster does not list the IAM role {role}: run `swarmlet cluster update --worker-role-add {role}` on a manager"
+                "the cluster does not list the IAM role {role}: on a manager, run `swarmlet cluster update \
+                 --worker-role-add {role}`"
             )));
         }
         // A user who may assume the role can choose any id, and stolen credentials work from any host.
@@ -82,7 +83,7 @@ pub(super) async fn verify(
             ))),
         }
     };
-    let late = |_| Status::unavailable("AWS does not answer the leader");
+    let late = |_| Status::unavailable("AWS is unreachable from the leader");
     timeout(DEADLINE, checks).await.map_err(late)?
 }
 

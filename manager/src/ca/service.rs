@@ -115,8 +115,8 @@ impl CaService {
             self.limit.failed(source, Instant::now());
             tracing::warn!(%source, "attempt to join with a wrong secret");
             Status::unauthenticated(
-                "invalid join token: the secret does not match (was it rotated? run `swarmlet \
-                 join-token worker|manager` on a manager)",
+                "invalid join token: the secret does not match, and may have been rotated; to print the current worker \
+                 token, on a manager run `swarmlet join-token worker`",
             )
         })
     }
@@ -161,8 +161,8 @@ impl CaService {
         let is_own = leader.is_some_and(|leader| leader.raft_id == manager.raft_id);
         if !is_own && self.raft.reachable().contains(&manager.raft_id) {
             return Err(Status::failed_precondition(format!(
-                "node {} answers at {} and cannot be at {address} as well: was its state directory \
-                 copied to another machine?",
+                "node {} is reachable at {} and cannot be at {address} as well: was its state directory copied to \
+                 another machine?",
                 node.id, manager.address
             )));
         }

@@ -31,18 +31,20 @@ impl ControlService {
         if authority.roots.len() > MAX_ROOTS_BYTES {
             let most = MAX_ROOTS_BYTES >> 10;
             return Err(Status::invalid_argument(format!(
-                "the file of roots is too large: at most {most} KiB"
+                "the root certificate file is too large: at most {most} KiB"
             )));
         }
         let url = &authority.directory;
         let unusable = |reason: String| {
-            Status::failed_precondition(format!("cannot use the authority {url}: {reason}"))
+            Status::failed_precondition(format!(
+                "cannot use the certificate authority {url}: {reason}"
+            ))
         };
         tokio::time::timeout(CHECK_DEADLINE, acme::check(&authority))
             .await
             .map_err(|_| {
                 unusable(format!(
-                    "the leader got no answer within {CHECK_DEADLINE:?}"
+                    "the leader got no response within {CHECK_DEADLINE:?}"
                 ))
             })?
             .map_err(|error| unusable(error.to_string()))?;
@@ -68,7 +70,8 @@ fn replaces_nothing(state: &State, directory: &str) -> Result<(), Status> {
             .and_then(|record| record.issued.as_ref());
         if let Some(issued) = issued.filter(|issued| issued.directory != directory) {
             return Err(Status::failed_precondition(format!(
-                "{name} has a certificate from {}: add --replace to replace all certificates by those of the new authority",
+                "{name} has a certificate from {}: to replace all certificates with ones from the new certificate \
+                 authority, pass --replace",
                 issued.directory
             )));
         }
@@ -141,7 +144,7 @@ fn different_proxies(spec: &ServiceSpec, other: &ServiceSpec) -> Option<String> 
     })?;
     (other.name != spec.name).then(|| {
         format!(
-            "service {} shares port {} and has another accept-proxy. Both values apply to both services\n",
+            "service {} shares port {} and has a different accept-proxy value. Both values apply to both services\n",
             other.name, port.published
         )
     })

@@ -41,7 +41,7 @@ impl ControlService {
         let scaling = match (hosts::mode(&state), &group) {
             (None, _) => "The leader does not change the number of hosts.".to_owned(),
             (Some(_), None) => format!(
-                "With `both`, a host leaves once it has been spare for {} s.",
+                "With `both`, a host is removed once it has not been needed for {} s.",
                 state
                     .cluster()
                     .and_then(|it| it.spec.shrink_after)

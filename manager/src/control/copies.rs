@@ -57,7 +57,7 @@ fn find(state: &State, request: &v1::VolumeCopyRequest) -> Result<VolumeCopy, St
     let hostname = &node.description.hostname;
     if !node.is_ready() {
         return Err(Status::failed_precondition(format!(
-            "node {hostname} is not ready, so its volumes are unknown: try again when it is back"
+            "node {hostname} is not ready, so its volumes are unknown: try again when the node is ready"
         )));
     }
     match state.reported_volume(&node.id, name) {
@@ -67,7 +67,8 @@ fn find(state: &State, request: &v1::VolumeCopyRequest) -> Result<VolumeCopy, St
             identity: copy.identity.clone(),
         }),
         None => Err(Status::not_found(format!(
-            "node {hostname} reports no volume {name}: `swarmlet volume ls --copies` shows the volumes of all nodes"
+            "node {hostname} reports no volume {name}: to list the volumes of all nodes, run `swarmlet volume ls \
+             --copies`"
         ))),
     }
 }

@@ -73,7 +73,7 @@ impl ControlService {
         let leader = self.raft.watch_leadership().borrow().leader;
         if leader.is_some_and(|leader| leader.raft_id == manager.raft_id) {
             return Err(Status::failed_precondition(format!(
-                "node {} leads the cluster and cannot be removed: run `swarmlet leave` on it",
+                "node {} is the leader and cannot be removed: on that node, run `swarmlet leave`",
                 node.id
             )));
         }

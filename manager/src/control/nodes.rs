@@ -52,9 +52,8 @@ pub(super) async fn may_become(
 ) -> Result<(), Status> {
     if node.superseded && wanted == Role::Manager {
         return Err(Status::failed_precondition(format!(
-            "node {} was a manager when the swarm was recovered without it (`swarmlet init \
-                --force-new-cluster`) and cannot become a manager again: run `swarmlet leave \
-                --force` on it, then `swarmlet join`",
+            "node {} was a manager when the swarm was recovered without it (`swarmlet init --force-new-cluster`) and \
+             cannot become a manager again: on that node, run `swarmlet leave --force`; then run `swarmlet join`",
             node.id
         )));
     }

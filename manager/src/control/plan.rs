@@ -227,7 +227,7 @@ fn shown(state: &State, step: &Step) -> v1::PlanStep {
         to: step.to.as_ref().map(hostname),
         reason: step.reason.clone().map(|reason| match hosts::mode(state) {
             Some(_) if reason.starts_with("no suitable node") => {
-                format!("{reason}; the group grows if a new host would help")
+                format!("{reason}; the Auto Scaling group grows if a new host would help")
             }
             _ => reason,
         }),

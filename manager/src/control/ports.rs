@@ -90,7 +90,8 @@ fn first_udp_port(state: &State, spec: &ServiceSpec) -> Option<String> {
     // A single node sends nothing to other hosts.
     let (first, last) = state.nodes().nth(1)?.description.task_ports;
     Some(format!(
-        "datagrams for service {} travel between hosts: make sure that UDP {first}-{last} is open between them\n",
+        "UDP traffic for service {} is forwarded between hosts: make sure that UDP {first}-{last} is open between \
+         them\n",
         spec.name
     ))
 }

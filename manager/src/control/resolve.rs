@@ -137,6 +137,6 @@ fn pick<'a, T>(
 
 fn ambiguous(kind: &str, text: &str, count: usize) -> Status {
     Status::failed_precondition(format!(
-        "{kind} {text} is ambiguous ({count} matches found): name it by its ID"
+        "{kind} {text} is ambiguous ({count} matches found): specify its ID"
     ))
 }

@@ -54,11 +54,11 @@ fn nodes_are_found_by_id_then_name_then_start_of_the_id() {
     check("", Err("no such node: "));
     check(
         "twin",
-        Err("node twin is ambiguous (2 matches found): name it by its ID"),
+        Err("node twin is ambiguous (2 matches found): specify its ID"),
     );
     check(
         "000",
-        Err("node 000 is ambiguous (4 matches found): name it by its ID"),
+        Err("node 000 is ambiguous (4 matches found): specify its ID"),
     );
 }
 

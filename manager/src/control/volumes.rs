@@ -95,8 +95,8 @@ fn other_nodes(state: &State, spec: &ServiceSpec) -> Option<String> {
         false => "--constraint node.hostname==HOST",
     };
     Some(format!(
-        "service {} writes to {path} on its node. If that node is lost or drained, it starts on another node, with the \
-         files that are there.\n\
+        "service {} writes to {path} on its node. If that node is lost or drained, the service starts on another node, \
+         without these files.\n\
          Unless all nodes share this directory, use a named volume, or {constraint}\n",
         spec.name
     ))

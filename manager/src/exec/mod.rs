@@ -106,7 +106,7 @@ impl ExecService {
         };
         if !self.reach(node, wanted).await {
             return Err(Status::unavailable(format!(
-                "node {hostname} has no session with a manager: see `swarmlet doctor`, or use `docker` on that host"
+                "node {hostname} is not connected to a manager: run `swarmlet doctor`; or use `docker` on that host"
             )));
         }
         match timeout(OPEN_WAIT, stub.brought()).await {
@@ -176,7 +176,7 @@ impl Exec for ExecService {
         };
         let Ok(place) = places.clone().try_acquire_owned() else {
             return Err(Status::resource_exhausted(format!(
-                "{limit} {what} already run through this manager: end one, or use another manager"
+                "{limit} {what} already run through this manager: close one, or use another manager"
             )));
         };
         if !is_current(&self.raft, &self.dialer).await {

@@ -35,7 +35,7 @@ impl Relay {
         } = self;
         let consequence = match start.kind {
             Some(exec_input::Kind::Copy(_)) => "the copy is incomplete",
-            Some(exec_input::Kind::Attach(_)) => "the command is stopped, unless it has ended",
+            Some(exec_input::Kind::Attach(_)) => "the command is stopped if it was still running",
             Some(exec_input::Kind::Forward(_)) => "connect again",
             _ => "the command may still run",
         };

@@ -50,7 +50,7 @@ impl BlobData for ImageStore {
         }
         if images::backups::returning(&self.raft.state(), &digest).is_some() {
             return Err(Status::unavailable(
-                "it has not returned from the backup yet",
+                "it has not been restored from the backup yet",
             ));
         }
         let bytes = self.raft.state().blob(&digest).map_or(0, |blob| blob.bytes);

@@ -78,7 +78,9 @@ impl ImageStore {
             return Err(format!("{name} was removed during the backup: try again").into());
         }
         let sentence = |name| {
-            format!("the backup lacks {name}, which no running node has: push or deploy it again")
+            format!(
+                "the backup is missing {name}, which no running node has: push or deploy it again"
+            )
         };
         Ok(used.into_keys().map(sentence).collect())
     }
@@ -230,7 +232,7 @@ async fn read_index(store: &Store, place: Location) -> Result<Vec<Digest>, Failu
     let input = store.get(&place).await?.blocking();
     let text = spawn_blocking(move || io::read_to_string(input)).await?;
     let text = text.map_err(|error| format!("{place}: {error}"))?;
-    let damaged = || format!("{place} is damaged: remove its set").into();
+    let damaged = || format!("{place} is damaged: remove the backup set that contains it").into();
     backups::read_index(&text).ok_or_else(damaged)
 }
 
@@ -251,7 +253,12 @@ pub(super) async fn in_time<T>(
 ) -> Result<T, Failure> {
     let seconds = 3600 + state.blob(digest).map_or(0, |blob| blob.bytes / 100_000);
     let ended = timeout(Duration::from_secs(seconds), transfer).await;
-    ended.map_err(|_| format!("the transfer did not end within {} minutes", seconds / 60))?
+    ended.map_err(|_| {
+        format!(
+            "the transfer did not finish within {} minutes",
+            seconds / 60
+        )
+    })?
 }
 
 pub(super) fn plain(status: Status) -> Failure {

@@ -158,7 +158,7 @@ fn is_held(state: &State, listings: &[Listing<'_>], digest: &Digest) -> bool {
 fn check_room(listings: &[Listing<'_>], bytes: u64) -> Result<()> {
     if listings.is_empty() {
         return Err(Status::unavailable(
-            "no node answers: see `swarmlet node ls`",
+            "no node is responding: see `swarmlet node ls`",
         ));
     }
     let full = listings.iter().filter(|it| !images::has_room(it.2, bytes));

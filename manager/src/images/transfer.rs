@@ -124,8 +124,8 @@ pub(super) fn no_room(nodes: &[(&String, u64)], bytes: u64) -> Status {
     let nodes = nodes.iter();
     let nodes = nodes.map(|(name, free)| format!("{name} has {} MB free", megabytes(*free)));
     Status::resource_exhausted(format!(
-        "there is no room for {} MB and a reserve of {} MB: {}; free some space, for example with \
-         `swarmlet image prune`",
+        "not enough disk space for {} MB and a reserve of {} MB ({}): free some space, for example with `swarmlet \
+         image prune`",
         megabytes(bytes),
         megabytes(RESERVE_BYTES),
         nodes.collect::<Vec<_>>().join(", ")

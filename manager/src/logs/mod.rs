@@ -106,7 +106,7 @@ impl Logs for LogsService {
         let request = request.into_inner();
         let Ok(place) = self.readers.clone().try_acquire_owned() else {
             return Err(Status::resource_exhausted(format!(
-                "{MAX_READERS} log readers are already connected: end one, or use another manager"
+                "{MAX_READERS} log readers are already connected: close one, or use another manager"
             )));
         };
         let is_current = is_current(&self.raft, &self.dialer).await;

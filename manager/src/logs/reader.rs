@@ -421,7 +421,7 @@ impl Reader {
                     "use `docker logs` there"
                 };
                 for id in lost {
-                    self.lose(id, &format!("it has no session with a manager: {advice}"));
+                    self.lose(id, &format!("it is not connected to a manager: {advice}"));
                 }
             }
         }

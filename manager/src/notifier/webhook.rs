@@ -189,8 +189,11 @@ fn refusal(url: &Uri, response: &Response<Bytes>) -> String {
             .all(|byte| byte.is_ascii_lowercase() || byte == b'_')
         && !url.to_string().contains(&*code);
     match is_code {
-        true => format!("the receiver answered HTTP {} ({code})", response.status()),
-        false => format!("the receiver answered HTTP {}", response.status()),
+        true => format!(
+            "the receiver responded with HTTP {} ({code})",
+            response.status()
+        ),
+        false => format!("the receiver responded with HTTP {}", response.status()),
     }
 }
 
@@ -250,7 +253,7 @@ mod tests {
             let response = Response::builder().status(404).body(Bytes::from(body));
             refusal(&url, &response.unwrap())
         };
-        let plain = "the receiver answered HTTP 404 Not Found";
+        let plain = "the receiver responded with HTTP 404 Not Found";
         assert_eq!(answer("no_service"), format!("{plain} (no_service)"));
         assert_eq!(answer("Cannot POST /top_secret"), plain);
         assert_eq!(answer("top_secret"), plain);

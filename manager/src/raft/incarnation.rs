@@ -35,9 +35,8 @@ impl std::fmt::Display for Superseded {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(
             f,
-            "the swarm was recovered without this manager (`swarmlet init --force-new-cluster`, \
-             reported by the manager at {}): run `swarmlet leave --force` here, then `swarmlet \
-             join` to add this host again",
+            "the swarm was recovered without this manager (`swarmlet init --force-new-cluster`, reported by the \
+             manager at {}): on this host, run `swarmlet leave --force`; to add the host again, run `swarmlet join`",
             self.by
         )
     }

@@ -26,8 +26,8 @@ async fn a_wrong_or_rotated_token_is_refused() {
     assert_eq!(refused.code(), Code::Unauthenticated);
     assert_eq!(
         refused.message(),
-        "invalid join token: the secret does not match (was it rotated? run `swarmlet \
-         join-token worker|manager` on a manager)"
+        "invalid join token: the secret does not match, and may have been rotated; to print the current worker token, \
+         on a manager run `swarmlet join-token worker`"
     );
 
     let new = manager.join_token(Role::Worker, true).await;
@@ -269,7 +269,10 @@ async fn a_manager_with_another_address_is_called_there() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     let refused = renew(&moving, address).await.unwrap_err();
-    let expected = format!("answers at {} and cannot be at {address}", moving.address);
+    let expected = format!(
+        "is reachable at {} and cannot be at {address}",
+        moving.address
+    );
     assert!(refused.message().contains(&expected), "{refused}");
 
     moving.kill().await;

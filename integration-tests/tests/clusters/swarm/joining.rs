@@ -87,7 +87,12 @@ fn whoever_has_no_valid_token_stays_outside() {
         "{rotated}"
     );
     let output = join(three, &token, "10.99.0.1:2377");
-    check_refused_join(three, &output, "the secret does not match (was it rotated?").unwrap();
+    check_refused_join(
+        three,
+        &output,
+        "the secret does not match, and may have been rotated",
+    )
+    .unwrap();
     let new = cluster.token("worker").unwrap();
     assert_ne!(new, token);
     assert!(rotated.contains(&new), "{rotated}");
