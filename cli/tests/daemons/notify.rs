@@ -212,7 +212,7 @@ fn slow_each_failure_is_told_once_although_the_receiver_and_the_leader_fail() {
     create("-d --name migrate --mode replicated-job --restart-condition none /bin/false");
     doctor_says(
         &cluster,
-        "(1 waiting, 0 given up): the receiver responded with HTTP 503",
+        "(1 waiting, 0 dropped): the receiver responded with HTTP 503",
     );
     receiver.set_broken(false);
     receiver.gets(&["job-failed migrate"]);

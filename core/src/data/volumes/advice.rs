@@ -31,7 +31,9 @@ pub fn backup_advice(state: &State, name: &str) -> Option<String> {
             .starts_with(&format!("{}/", destination.trim_end_matches('/')))
     });
     let how = match last.location.as_str() {
-        "" if is_in_set => format!("`{command} FILE`, or its last scheduled one without FILE"),
+        "" if is_in_set => {
+            format!("`{command} FILE`; omit FILE to restore the last scheduled backup")
+        }
         "" => format!("`{command} FILE`"),
         _ if is_default => format!("`{command}`"),
         location => format!("`{command} {location}`"),
@@ -52,14 +54,17 @@ pub(crate) fn remedy(state: &State, name: &str, other: Option<&str>) -> String {
     if let Some(node) = node.filter(|it| !it.is_ready() && it.host_answers()) {
         // All other commands are refused while a task may write there.
         let host = &node.description.hostname;
-        let then = backup.map_or(String::new(), |it| format!(", and then {it}"));
+        let then = backup.map_or(String::new(), |it| format!("; then {it}"));
         return format!(
-            "its host still answers, so start swarmlet there, run `swarmlet leave --force` there and join it again \
-             with its data, or stop both swarmlet and the container and run `swarmlet node rm --force {host}`{then}"
+            "start swarmlet on that node, which is still reachable; to join it again with its data, on that node \
+             first run `swarmlet leave --force`; to remove it, stop swarmlet and the container there, then run \
+             `swarmlet node rm --force {host}`{then}"
         );
     }
     match (backup, other) {
-        (Some(backup), Some(other)) => format!("{backup}; to lose no later write, {other}"),
+        (Some(backup), Some(other)) => {
+            format!("{backup}; to keep the data written after the backup, {other}")
+        }
         (Some(backup), None) => backup,
         (None, Some(other)) => other.to_owned(),
         (None, None) => format!("restore it with `swarmlet volume restore {name} FILE`"),
@@ -118,7 +123,7 @@ fn switch(state: &State, volume: &Volume, host: &str) -> String {
     let users = tasks.filter(|task| task.volumes().contains(&volume.name));
     let counts: BTreeSet<String> = users.map(|it| format!("{}=0", it.service_name)).collect();
     let counts = Vec::from_iter(counts).join(" ");
-    format!("run `swarmlet service scale {counts}` and {choose}, and scale up again")
+    format!("run `swarmlet service scale {counts}`; then run {choose}; then scale up again")
 }
 
 /// The restore of the cluster that has yet to fetch this volume.

@@ -56,13 +56,14 @@ fn refusal(name: &str, nodes: &str, is_elsewhere: bool) -> InvalidSpec {
     // The removal of any other volume may delete data.
     let removal = match is_elsewhere {
         true => format!(
-            ", or stop its services and run `swarmlet volume rm --node NODE {name}` for each of these nodes"
+            "; to keep the name, stop its services, and for each of these nodes run `swarmlet volume rm --node NODE \
+             {name}`"
         ),
         false => String::new(),
     };
     InvalidSpec(format!(
-        "volume {name} exists on {nodes} with another driver or other options, which an engine cannot change: give \
-         the volume a new name (its data is not copied){removal}"
+        "volume {name} exists on {nodes} with a different driver or options, which Docker cannot change: give the \
+         volume a new name (its data is not copied){removal}"
     ))
 }
 

@@ -33,13 +33,14 @@ pub(crate) fn unconfirmed(state: &State, volume: &Volume) -> Option<String> {
         // Its stamp may name a node that is down.
         let (name, host) = (&volume.name, hostnames(own));
         return Some(format!(
-            "volume {name} is on {host}, which has not reported its volumes since the cluster was restored: wait for it"
+            "volume {name} is on {host}, which has not reported its volumes since the cluster was restored: wait \
+             for that node"
         ));
     }
     (!awaited.is_empty()).then(|| {
         format!(
-            "volume {} may have moved to {} after the backup from which the cluster was restored: waiting for a \
-             report, or until that node is down",
+            "volume {} may have moved to {} after the backup from which the cluster was restored: wait until that \
+             node reports its volumes or is marked down",
             volume.name,
             hostnames(awaited)
         )
@@ -54,7 +55,7 @@ pub fn outdated_choice(state: &State, name: &str, node: &NodeId) -> Option<Strin
     let Some(volume) = state.volume(name) else {
         let has_others = state.copies_of(name).any(|(other, _)| other.id != *node);
         return (is_given_up && has_others).then(|| {
-            format!("the copy of volume {name} on {chosen} was given up, and another one may have newer data")
+            format!("the copy of volume {name} on {chosen} was given up earlier, and another copy may have newer data")
         });
     };
     let is_doubted = volume.is_lost() && !is_given_up;
@@ -68,7 +69,8 @@ pub fn outdated_choice(state: &State, name: &str, node: &NodeId) -> Option<Strin
         ),
     };
     is_outdated.then(|| {
-        format!("tasks last used volume {name} on {last}: the copy on {chosen} lacks what they have written there")
+        format!("tasks last used volume {name} on {last}: the copy on {chosen} does not have the data that they \
+                 wrote there")
     })
 }
 
@@ -115,8 +117,8 @@ pub fn external(state: &State, name: &str) -> Result<Option<VolumeCopy>, String>
         names => format!(" (the volumes of {names} are unknown: down, or not upgraded)"),
     };
     Err(format!(
-        "external volume {name} is on no node{unknown}: add the host that has it to the cluster, or create an empty \
-         one with `docker volume create {name}` on a node"
+        "external volume {name} was not found on any node{unknown}: add the host that has it to the cluster; to \
+         create an empty volume, on a node run `docker volume create {name}`"
     ))
 }
 
@@ -132,8 +134,8 @@ pub(crate) fn old_copies(state: &State, name: &str) -> Option<String> {
     let node = argument(&old);
     let backup = super::backup_advice(state, name).map_or(String::new(), |it| it + ", or ");
     Some(format!(
-        "volume {name} was given up, and its old data is still on {}: {backup}use it with `swarmlet volume use {name} {node}`, \
-         or delete it with `swarmlet volume rm --node {node} {name}`",
+        "volume {name} was removed from the cluster, but its old data is still on {}: {backup}use it with `swarmlet \
+         volume use {name} {node}`; to delete that data, run `swarmlet volume rm --node {node} {name}`",
         hostnames(old.iter().copied())
     ))
 }
@@ -148,7 +150,8 @@ pub(crate) fn other_copies(state: &State, name: &str) -> String {
         return String::new();
     }
     format!(
-        "; to use the volume of that name on {}, which may have other data, run `swarmlet volume use {name} {}`",
+        "; to use the volume of that name on {}, which may have different contents, run `swarmlet volume use {name} \
+         {}`",
         hostnames(others.iter().copied()),
         argument(&others)
     )
@@ -170,8 +173,8 @@ fn only_copy<'a>(
     let behind: Vec<&Node> = behind(state).collect();
     if !behind.is_empty() {
         return Err(format!(
-            "volume {name} may be on {}, whose volumes are unknown since the cluster was restored: wait, or remove a \
-             node that is lost for good with `swarmlet node rm {}`",
+            "volume {name} may be on {}, whose volumes are unknown since the cluster was restored: wait for the \
+             report; if a node is permanently lost, run `swarmlet node rm {}`",
             hostnames(behind.iter().copied()),
             argument(&behind)
         ));
@@ -181,7 +184,8 @@ fn only_copy<'a>(
         [only] => Ok(Some(only)),
         _ if copies.iter().all(|(_, copy)| copy.is_shared) => Ok(None),
         _ => Err(format!(
-            "volume {name} is on several nodes ({}): choose the one with the data with `swarmlet volume use {name} NODE`",
+            "volume {name} is on several nodes ({}): to choose the node that has the right data, run `swarmlet \
+             volume use {name} NODE`",
             hostnames(copies.iter().map(|(node, _)| *node))
         )),
     }

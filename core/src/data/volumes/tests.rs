@@ -165,7 +165,7 @@ fn an_external_volume_is_on_exactly_one_node() {
     has(&mut world, 2, &[]);
     let error = external(&world.state, "data").unwrap_err();
     assert!(
-        error.contains("on no node (the volumes of n3 are unknown"),
+        error.contains("not found on any node (the volumes of n3 are unknown"),
         "{error}"
     );
     has(&mut world, 2, &[plain("data", "2")]);

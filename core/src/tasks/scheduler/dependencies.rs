@@ -131,7 +131,7 @@ pub(crate) fn awaited<'a>(
 /// Whether a dependency has reached its condition.
 pub(crate) fn check(state: &State, dependency: &Dependency) -> Result<(), String> {
     let Some(other) = state.service_named(&dependency.service) else {
-        return Err(format!("{dependency}, and does not exist"));
+        return Err(format!("{dependency}, but it does not exist"));
     };
     if other.waiting || other.is_updating() {
         return Err(dependency.to_string());

@@ -30,9 +30,9 @@ impl fmt::Display for Displacement<'_> {
             Self::Removed => f.write_str("its node was removed"),
             Self::Down(name) => write!(f, "its node {name} is down"),
             Self::Drained(name) => write!(f, "its node {name} is drained"),
-            Self::Spare(name) => write!(f, "its host {name} is spare"),
+            Self::Spare(name) => write!(f, "its host {name} is no longer needed"),
             Self::Constraint(name) => write!(f, "its node {name} does not meet the constraints"),
-            Self::Volume(name) => write!(f, "another node than {name} has its volume now"),
+            Self::Volume(name) => write!(f, "its volume is no longer on {name}"),
             Self::Held(operation) => {
                 write!(f, "a {} needs {}", operation.kind, operation.subject())
             }

@@ -15,7 +15,8 @@ pub(super) fn held(state: &State, task: &Task) -> Option<String> {
     let is_awaited = operation.phase == OperationPhase::Installing;
     Some(match target {
         Some(node) if is_awaited && node.status.state == NodeState::Down => format!(
-            "the {kind} of {subject} waits for {}, which is down: start that node, or remove it with `swarmlet node rm`",
+            "the {kind} of {subject} waits for {}, which is down: start that node, or remove it with `swarmlet node \
+             rm NODE`",
             node.description.hostname
         ),
         _ => format!("waits for the {kind} of {subject}"),

@@ -50,7 +50,7 @@ impl<'a> Homes<'a> {
             None => Ok(Some(home)),
             Some(other) => Err(format!(
                 "volume {} is on {}, but volume {} is on {}: mount them in separate services, or move one of them \
-                 with `swarmlet volume move`",
+                 with `swarmlet volume move VOLUME NODE`",
                 home.volume, home.hostname, other.volume, other.hostname
             )),
         }
@@ -121,7 +121,9 @@ fn advice(state: &State, name: &str, other: Option<&str>) -> String {
         return remedy;
     }
     let copies = volumes::other_copies(state, name);
-    format!("{remedy}{copies}; to start empty instead, run `swarmlet volume rm {name}`")
+    format!(
+        "{remedy}{copies}; to start with an empty volume instead, run `swarmlet volume rm {name}`"
+    )
 }
 
 impl Home<'_> {
@@ -145,14 +147,16 @@ impl Home<'_> {
                     "has joined again, and has not reported its volumes yet",
                     Some("wait, or upgrade it if it runs swarmlet 0.1"),
                 ),
-                Some(Some(_)) => lost("has joined again without it", None),
+                Some(Some(_)) => lost("has rejoined without the volume", None),
             };
         };
         match (node.status.state, node.spec.availability) {
             (NodeState::Down, _) => {
-                lost("is down", Some("wait until it is back or has joined again"))
+                lost("is down", Some("wait until the node recovers or rejoins"))
             }
-            (NodeState::Unknown, _) => format!("{place}, which is unreachable: wait for it"),
+            (NodeState::Unknown, _) => {
+                format!("{place}, which is unreachable: wait for the node to reconnect")
+            }
             (NodeState::Ready, Availability::Active) => {
                 format!("{place}, so no other node can run the task: {refusal}")
             }
@@ -163,7 +167,7 @@ impl Home<'_> {
                 };
                 format!(
                     "{place}, which is {state}: activate it with `swarmlet node update --availability active \
-                     {hostname}`, or move the volume with `swarmlet volume move {volume} NODE`"
+                     {hostname}`; to move the volume instead, run `swarmlet volume move {volume} NODE`"
                 )
             }
         }
@@ -236,11 +240,11 @@ mod tests {
         world.ok(Command::AddNode {
             node: Box::new(crate::testing::node(2)),
         });
-        let give_up = "to start empty instead, run `swarmlet volume rm data`";
+        let give_up = "to start with an empty volume instead, run `swarmlet volume rm data`";
         world.availability(1, Availability::Drain);
         world.settle();
-        let activate = "activate it with `swarmlet node update --availability active n1`, or move the volume with \
-                        `swarmlet volume move data NODE`";
+        let activate = "activate it with `swarmlet node update --availability active n1`; to move the volume \
+                        instead, run `swarmlet volume move data NODE`";
         assert_eq!(
             reason(&world),
             format!("volume data is on n1, which is drained: {activate}")
@@ -248,9 +252,12 @@ mod tests {
         for (state, expected) in [
             (
                 NodeState::Down,
-                format!("down: wait until it is back or has joined again; {give_up}"),
+                format!("down: wait until the node recovers or rejoins; {give_up}"),
             ),
-            (NodeState::Unknown, "unreachable: wait for it".to_owned()),
+            (
+                NodeState::Unknown,
+                "unreachable: wait for the node to reconnect".to_owned(),
+            ),
         ] {
             world.node_is(1, state);
             world.settle();
@@ -294,8 +301,8 @@ mod tests {
         world.settle();
         world.create(3, db("both", 1, &["one", "two"]));
         world.settle();
-        let expected = "volume one is on n1, but volume two is on n2: mount them in separate services, or move one of \
-                        them with `swarmlet volume move`";
+        let expected = "volume one is on n1, but volume two is on n2: mount them in separate services, or move one \
+                        of them with `swarmlet volume move VOLUME NODE`";
         assert_eq!(reason(&world), expected);
     }
 

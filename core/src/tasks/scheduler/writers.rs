@@ -96,7 +96,7 @@ pub(crate) fn fencing_advice(state: &State, node: &Node) -> String {
     {
         // The host name now means the new node.
         return format!(
-            "the host has joined again, and does not know its old containers: stop them there (`docker ps`), and run \
+            "stop the old containers on that host (`docker ps`), which has rejoined as a new node; then run \
              `swarmlet node rm --force {}`",
             node.id
         );
@@ -104,11 +104,12 @@ pub(crate) fn fencing_advice(state: &State, node: &Node) -> String {
     let removal = format!("`swarmlet node rm --force {}`", node.description.hostname);
     if node.superseded {
         return format!(
-            "run `swarmlet leave --force` there, or shut the host down; then run {removal}"
+            "shut that host down, or on that host run `swarmlet leave --force`; then run {removal}"
         );
     }
     format!(
-        "start or reconnect swarmlet there, or stop both swarmlet and the container and run {removal}"
+        "start or reconnect swarmlet on that node; to remove the node instead, stop swarmlet and the container \
+         there, then run {removal}"
     )
 }
 
@@ -152,7 +153,7 @@ impl Writer<'_> {
                 "the earlier task {name} on {host} still writes to {data}: waiting until it has stopped"
             ),
             true => format!(
-                "task {name} may still write to {data} on {host}, which is down but still answers: {}",
+                "task {name} may still write to {data} on {host}, which is marked down but is still reachable: {}",
                 fencing_advice(state, self.node)
             ),
         })

@@ -131,7 +131,11 @@ fn a_path_is_marked_at_its_mount_and_a_deleted_set_does_not_count() {
     ok("cluster backups run");
     fs::remove_file(backup().as_str().unwrap()).unwrap();
     assert_eq!(backup(), first);
-    assert!(run("doctor").stdout.contains("has lost a part of set"));
+    assert!(
+        run("doctor")
+            .stdout
+            .contains("has lost a part of backup set")
+    );
     let said = run("volume verify shop_rows").stderr;
     assert!(said.contains("is no longer in"), "{said}");
 

@@ -35,7 +35,12 @@ fn no_task_starts_without_its_data() -> Result<()> {
 
 fn an_external_volume_is_found(cluster: &Cluster) -> Result<()> {
     let [_, two, three] = hosts(cluster);
-    is_refused(cluster, "shop", STACK, "external volume data is on no node")?;
+    is_refused(
+        cluster,
+        "shop",
+        STACK,
+        "external volume data was not found on any node",
+    )?;
     for host in [two, three] {
         docker(host, "volume create data")?;
     }
@@ -80,7 +85,7 @@ fn a_host_that_joins_again_keeps_its_volume(cluster: &Cluster) -> Result<()> {
     cluster.wait_for_task(
         "shop_db",
         "Pending",
-        "wait until it is back or has joined again",
+        "wait until the node recovers or rejoins",
     )?;
     two.restart_engine()?;
     wait_until(SOON, "a new node", || cluster.join(two, "worker").map(Some))?;

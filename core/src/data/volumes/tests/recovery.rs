@@ -239,7 +239,7 @@ fn the_advice_about_a_lost_host_begins_with_the_backup() {
         volumes: 1,
     });
     world.ok(backup_schedule::command(&world.state, Some(schedule)));
-    check(&mut world, "wait until it is back");
+    check(&mut world, "wait until the node recovers");
     world.update(1, |db| {
         db.labels
             .extend([(format!("{BACKUP_LABEL}data"), "files".to_owned())])
@@ -278,7 +278,10 @@ fn the_advice_about_a_lost_host_begins_with_the_backup() {
     }];
     let id = node_id(2);
     world.ok(Command::ReportProblems { id, problems });
-    let reason = check(&mut world, "its host still answers");
+    let reason = check(
+        &mut world,
+        "start swarmlet on that node, which is still reachable",
+    );
     assert!(
         reason.contains("node rm --force n2") && !reason.contains("volume rm"),
         "{reason}"

@@ -78,8 +78,9 @@ fn a_writer_keeps_serving_until_its_daemon_is_back() {
     let (mut world, old) = stopped(shared());
     assert_eq!(
         reason(&world).unwrap(),
-        "task db.1 may still write to volume data on n1, which is down but still answers: start or reconnect swarmlet there, or \
-         stop both swarmlet and the container and run `swarmlet node rm --force n1`"
+        "task db.1 may still write to volume data on n1, which is marked down but is still reachable: start or \
+         reconnect swarmlet on that node; to remove the node instead, stop swarmlet and the container there, then \
+         run `swarmlet node rm --force n1`"
     );
     assert_eq!(served(&world), ["10.0.0.1"]);
     world.node_is(1, NodeState::Ready);
@@ -203,7 +204,7 @@ fn a_writer_is_awaited_although_its_host_has_joined_again() {
     world.ok(Command::AddNode { node: again });
     world.settle();
     let advice = format!(
-        "stop them there (`docker ps`), and run `swarmlet node rm --force {}`",
+        "(`docker ps`), which has rejoined as a new node; then run `swarmlet node rm --force {}`",
         node_id(1)
     );
     assert!(
