@@ -45,8 +45,8 @@ pub fn one_host(spec: &ServiceSpec, before: Option<&ServiceSpec>) -> Option<Stri
     };
     let volume = tie(spec).filter(|_| before.and_then(tie).is_none())?;
     Some(format!(
-        "{ONE_HOST_PREFIX} of service {} share the local volume {}, so they run on one host and fail with it. To spread \
-         them, use shared storage such as NFS, or end the volume's name with {PER_SLOT}",
+        "{ONE_HOST_PREFIX} of service {} share the local volume {}, so they all run on one host and stop if it \
+         fails. To spread them, use shared storage such as NFS, or end the volume's name with {PER_SLOT}",
         spec.name,
         printable(&volume)
     ))
@@ -166,7 +166,10 @@ mod tests {
             spec
         };
         let note = one_host(&with(3, "uploads"), None).unwrap();
-        assert!(note.starts_with("note: all replicas of service web share the local volume uploads, so they run on one host"));
+        assert!(note.starts_with(
+            "note: all replicas of service web share the local volume uploads, so they all run \
+            on one host"
+        ));
         assert_eq!(
             one_host(&with(2, "uploads"), Some(&with(1, "uploads"))),
             Some(note)

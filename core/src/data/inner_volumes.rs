@@ -115,7 +115,7 @@ impl Outside<'_> {
 
     fn describe(&self) -> String {
         format!(
-            "task {} has the data of its image's VOLUME {} in an anonymous volume on {}, not in {}",
+            "task {} stores the data of its image's VOLUME {} in an anonymous volume on {}, not in {}",
             self.task.name(),
             printable(self.volume.path),
             self.node.description.hostname,

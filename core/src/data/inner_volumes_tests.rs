@@ -149,8 +149,8 @@ fn a_node_of_the_last_release_keeps_its_task_and_gets_no_volume() {
     assert_eq!(refused(&world), [true; 5]);
     assert_eq!(
         change(&world, force).unwrap_err(),
-        "task db.1 has the data of its image's VOLUME /data/db in an anonymous volume on n1, not in volume data, and \
-         this change would lose it: upgrade swarmlet on n1 first, which replaces no task and keeps that data"
+        "task db.1 stores the data of its image's VOLUME /data/db in an anonymous volume on n1, not in volume data, \
+         and this change would lose it: upgrade swarmlet on n1 first, which replaces no task and keeps that data"
     );
     let scaled = |replicas| {
         change(&world, |spec| {

@@ -189,13 +189,13 @@ fn a_loss_outlasts_the_next_set_by_a_week() {
     assert!(site.check(1, ""));
     let text = site.findings();
     assert!(
-        text.contains("has lost set") && !text.contains("the last complete"),
+        text.contains("has lost backup set") && !text.contains("the last complete"),
         "{text}"
     );
     site.back_up();
     site.world.pass(LOSS_SHOWN_FOR.saturating_sub(HOUR));
     site.check(1, "");
-    assert!(site.findings().contains("has lost set"));
+    assert!(site.findings().contains("has lost backup set"));
     site.world.pass(HOUR);
     assert!(!site.has_loss());
 }
@@ -234,7 +234,7 @@ fn each_missing_object_is_a_loss_which_ends_when_the_set_returns() {
         site.check(1, "");
         site.back_up();
         assert!(
-            site.findings().contains("has lost a part of set"),
+            site.findings().contains("has lost a part of backup set"),
             "{item:?}"
         );
         site.sets[0] = whole;

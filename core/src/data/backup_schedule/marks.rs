@@ -84,14 +84,17 @@ pub fn mark_advice(state: &State, names: &[&str]) -> String {
     if steps.is_empty() {
         return steps;
     }
-    format!("{steps}; the value `false` says that a volume needs no backup")
+    format!("{steps}; if a volume needs no backup, use the value `false`")
 }
 
 fn step(spec: &ServiceSpec, container: &ContainerSpec, mount: &Mount) -> String {
     let is_in_stack = spec.labels.contains_key(NAMESPACE_LABEL);
     let (source, target) = (&mount.source, &mount.target);
     let (value, note) = match pair(container, mount) {
-        _ if !spec.can_mark(source) => ("false", ", because a schedule cannot back it up"),
+        _ if !spec.can_mark(source) => (
+            "false",
+            ", because scheduled backups do not support this mount",
+        ),
         Some(pair) => (pair, ""),
         None if is_in_stack => ("true", ""),
         None => ("files", ""),
@@ -117,8 +120,8 @@ fn step(spec: &ServiceSpec, container: &ContainerSpec, mount: &Mount) -> String 
             (false, false) => "",
         };
         format!(
-            "write the mount in service {service} as `{{type: bind, source: PATH, target: {target}, {access}x-backup: {value}}}` \
-             with its present path{note}"
+            "write the mount in service {service} as `{{type: bind, source: PATH, target: {target}, \
+             {access}x-backup: {value}}}` with its current path{note}"
         )
     } else if source.ends_with(".{{.Task.Slot}}") || spec.mode.is_global() {
         // It may be anonymous, and then has no entry at the top.
@@ -218,7 +221,7 @@ pub fn misplaced_marks(spec: &ServiceSpec) -> Vec<String> {
     let advice = if spec.labels.contains_key(NAMESPACE_LABEL) {
         "remove it, and add x-backup to the long form of the mount"
     } else {
-        "remove it; a mark is a --label swarmlet.backup.VOLUME of the service, for a volume that it mounts"
+        "remove it; to back up a mounted volume, pass --label swarmlet.backup.VOLUME=files to the service"
     };
     let found = found.into_iter().filter(|(name, _)| is_like_mark(name));
     found

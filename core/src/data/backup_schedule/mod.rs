@@ -238,7 +238,7 @@ pub fn configured(
     }
     if crate::backup_sets::names_object(destination) {
         return invalid(format!(
-            "invalid destination {destination}: it names one backup; choose a prefix"
+            "invalid destination {destination}: it is the name of a single backup; specify a prefix"
         ));
     }
     let interval = given

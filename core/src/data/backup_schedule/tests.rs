@@ -158,7 +158,7 @@ fn settings_are_checked_and_only_a_new_destination_forgets_the_history() {
     for (given, expected) in [
         (Settings::default(), "no destination"),
         (settings("backups"), "absolute path"),
-        (settings("s3://shop/a.backup"), "choose a prefix"),
+        (settings("s3://shop/a.backup"), "specify a prefix"),
         (hasty, "expected 1m to 365d"),
         (empty, "expected 1 to 1000"),
     ] {
@@ -232,13 +232,13 @@ fn a_mark_without_effect_is_refused() {
         "a-{{.Node.Hostname}}",
         "files",
         |_| {},
-        "only a local volume",
+        "not a local volume",
     );
     check(
         "data",
         "files",
         |spec| spec.mode = ServiceMode::Global {},
-        "only a local volume",
+        "not a local volume",
     );
 }
 

@@ -69,7 +69,7 @@ fn calendar(at: &BackupTime, interval: Duration) -> Result<Calendar, InvalidSpec
         parts.and_then(|(hour, minute)| number(hour, 24).zip(number(minute, 60)))
     else {
         return Err(InvalidSpec(format!(
-            "invalid time of day {:?}: expected 00:00 to 23:59, or none; give a zone with --backup-timezone",
+            "invalid time of day {:?}: expected 00:00 to 23:59, or none; set the time zone with --backup-timezone",
             at.time
         )));
     };

@@ -175,8 +175,8 @@ fn a_file_in_use_stays() {
     let mut world = deployed();
     assert_eq!(
         world.refusal(Command::RemoveFile { id: id(1) }),
-        "secret key is in use by service web: remove the service, or take the secret from it with swarmlet service \
-         update --secret-rm key web"
+        "secret key is in use by service web: remove the service, or detach the secret with `swarmlet service \
+         update --secret-rm key web`"
     );
     world.ok(Command::RemoveService { id: service_id(1) });
     world.ok(Command::RemoveFile { id: id(1) });
@@ -186,7 +186,7 @@ fn a_file_in_use_stays() {
     };
     assert_eq!(
         world.refusal(missing),
-        "secret key not found: create it with swarmlet secret create key FILE"
+        "secret key not found: create it with `swarmlet secret create key FILE`"
     );
 }
 
@@ -228,7 +228,10 @@ fn the_state_has_a_limit() {
         })
     };
     let refused = (0..=80).find_map(|number| create(number).err()).unwrap();
-    assert!(refused.to_string().contains("may have 64 MiB"), "{refused}");
+    assert!(
+        refused.to_string().contains("are limited to 64 MiB"),
+        "{refused}"
+    );
     let most = (64 << 20) / FileKind::Config.max_bytes();
     assert_eq!(world.state.files().count(), most);
 }
@@ -251,7 +254,7 @@ fn a_plan_knows_the_limit() {
     let most = (64 << 20) / FileKind::Config.max_bytes();
     assert_eq!(check(most), Ok(()));
     let refused = check(most + 1).unwrap_err().to_string();
-    assert!(refused.contains("may have 64 MiB"), "{refused}");
+    assert!(refused.contains("are limited to 64 MiB"), "{refused}");
 }
 
 #[test]

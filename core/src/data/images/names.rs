@@ -23,7 +23,7 @@ pub enum ImageError {
     #[error("the cluster stores no image {0}: see `swarmlet image ls`")]
     NotFound(String),
     /// The first digits match several images.
-    #[error("the IDs of several images start with {0}: give more digits")]
+    #[error("the IDs of several images start with {0}: specify more digits")]
     Ambiguous(String),
     /// A service has the image.
     #[error("image {image} is used by {services}: update or remove the service first")]
@@ -69,7 +69,7 @@ pub fn check_content(name: &str, content: &mut ImageContent) -> Result<(), Image
             variants.len()
         )
     } else if let Some(odd) = platforms.find(|it| !is_word(&it.os) || !is_word(&it.arch)) {
-        format!("{:?} is no platform", odd.to_string())
+        format!("{:?} is not a valid platform", odd.to_string())
     } else if let Some(pair) = variants
         .windows(2)
         .find(|it| it[0].platform == it[1].platform)

@@ -60,7 +60,7 @@ fn problem(state: &State, subject: &str, blobs: &[Digest], remedy: &str) -> Opti
     if let Some(blob) = blobs.iter().find_map(|digest| returning(state, digest)) {
         let folder = &blob.saved_in;
         return Some(format!(
-            "{subject} has not returned from {folder} yet: if this lasts, read the leader's log, or {remedy}"
+            "{subject} has not been restored from {folder} yet: if this persists, read the leader's log, or {remedy}"
         ));
     }
     let copies = |digest: &&Digest| copies_of(state, [**digest].into_iter());
@@ -69,8 +69,8 @@ fn problem(state: &State, subject: &str, blobs: &[Digest], remedy: &str) -> Opti
     if copies > 0 {
         return (copies < wanted).then(|| {
             format!(
-                "{subject} has {copies} of {wanted} copies: the leader adds the others; if this lasts, free disk \
-                 space on the nodes"
+                "{subject} has {copies} of {wanted} copies: wait for the leader to create the missing copies; if \
+                 this persists, free disk space on the nodes"
             )
         });
     }

@@ -207,9 +207,9 @@ impl Loader {
             let (name, is_own) = (&mount.source, mount.source == self.volume);
             if is_own && !is_rehearsal && !mount.options.volume.driver.is_plain() {
                 return Err(Refused(format!(
-                    "volume {name} has a driver or options, so its files cannot be replaced: load the dump into its \
-                     running task with `swarmlet volume restore --load COMMAND`. If its host is lost, \
-                     `swarmlet volume rm {name}` starts that task"
+                    "volume {name} has a driver or options, so its files cannot be replaced: to load the dump into \
+                     the running task, run `swarmlet volume restore {name} --load COMMAND`; if the task cannot \
+                     start because its host is lost, first run `swarmlet volume rm {name}`"
                 )));
             }
             if !is_own && !is_shut_out(mount) {
@@ -222,8 +222,9 @@ impl Loader {
                 // Two lost volumes with dumps would otherwise wait for each other.
                 if self.command_for(name).is_none() {
                     return Err(Refused(format!(
-                        "service {} also needs volume {name}, whose data is missing: first run `swarmlet volume \
-                         restore {name}`, or `swarmlet volume rm {name}` to start it empty",
+                        "service {} also needs volume {name}, whose data is missing: restore that volume first with \
+                         `swarmlet volume restore {name}`; to start with an empty volume instead, run `swarmlet \
+                         volume rm {name}`",
                         self.service()
                     )));
                 }
@@ -275,7 +276,7 @@ pub fn running<'a>(
     let failure = |what: &str, task: Option<&Task>| {
         let why = task.and_then(|it| it.status.error.as_deref());
         let why = why.map(|it| format!(": {it}")).unwrap_or_default();
-        Err(Refused(format!("the task for the load {what}{why}")))
+        Err(Refused(format!("the task that loads the dump {what}{why}")))
     };
     let Some(job) = state.service(&job_id(operation)).filter(|it| !it.removing) else {
         return failure("was removed", None);
@@ -286,7 +287,10 @@ pub fn running<'a>(
             return failure("has ended", task);
         }
         Some(it) if !it.is_live() || !it.is_member() => {
-            return failure("was stopped, as by a drain of its node", task);
+            return failure(
+                "was stopped, for example because its node was drained",
+                task,
+            );
         }
         Some(it) if it.status.state == TaskState::Running => return Ok(task),
         Some(it) if it.node.is_some() => START_WITHIN,

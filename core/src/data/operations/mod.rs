@@ -190,7 +190,7 @@ fn next(state: &State, operation: &Operation, now: Timestamp) -> Option<Operatio
                 state.node(target).is_none() || (is_elsewhere(operation) && is_late && can_go_back);
             let error = || {
                 format!(
-                    "{} did not finish the installation",
+                    "{} did not finish installing the data",
                     hostname(state, target)
                 )
             };
@@ -220,7 +220,7 @@ fn obstacle(state: &State, operation: &Operation, now: Timestamp) -> Option<Stri
     if let Some(node) = source.filter(|it| is_down(state, &it.id) && it.host_answers()) {
         let host = &node.description.hostname;
         return Some(format!(
-            "a task may still write on {host}, which is down but still answers"
+            "a task may still write on {host}, which is marked down but is still reachable"
         ));
     }
     if !state.keeps_owner(operation) {
@@ -229,7 +229,7 @@ fn obstacle(state: &State, operation: &Operation, now: Timestamp) -> Option<Stri
     if now >= operation.renewed_at.after(LEASE) {
         let seconds = LEASE.as_secs();
         return Some(format!(
-            "the manager that copied the data was silent for {seconds} s"
+            "the manager that was copying the data did not respond for {seconds} s"
         ));
     }
     let is_overdue =
@@ -241,7 +241,9 @@ fn obstacle(state: &State, operation: &Operation, now: Timestamp) -> Option<Stri
             OperationKind::Restore => "`swarmlet volume restore --max-stop`",
             _ => "--max-stop",
         };
-        format!("the tasks were held for {seconds} s: allow more time with {flag}")
+        format!(
+            "timed out after the tasks were stopped for {seconds} s: allow more time with {flag}"
+        )
     })
 }
 

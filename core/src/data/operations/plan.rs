@@ -191,7 +191,7 @@ pub fn unused_name(state: &State, name: &str) -> Option<String> {
     let recorded = state.volumes().map(|volume| volume.name.clone());
     let known: BTreeSet<String> = of_tasks.chain(of_services).chain(recorded).collect();
     (!known.is_empty() && !known.contains(name)).then(|| {
-        format!("No service uses a volume {name}: compare the name with `swarmlet volume ls`.")
+        format!("No service uses a volume named {name}: check the name with `swarmlet volume ls`.")
     })
 }
 
@@ -243,7 +243,7 @@ pub fn hostname(state: &State, node: &NodeId) -> String {
 fn record<'a>(state: &'a State, name: &str) -> Result<Option<&'a Volume>, Refused> {
     match state.volume(name) {
         Some(volume) if volume.is_per_node => Err(Refused(format!(
-            "several nodes have a volume {name}, each with other data: see `swarmlet volume inspect {name}`"
+            "several nodes have a volume {name}, each with different contents: see `swarmlet volume inspect {name}`"
         ))),
         found => Ok(found),
     }
@@ -265,7 +265,7 @@ fn owner<'a>(state: &'a State, name: &str) -> Result<&'a Node, Refused> {
         Some(node) => format!("{}, which is not ready", node.description.hostname),
         None => format!("{}, which was removed", volume.hostname),
     };
-    let remedy = crate::volumes::remedy(state, name, Some("bring that host back"));
+    let remedy = crate::volumes::remedy(state, name, Some("bring that host back online"));
     Err(Refused(format!("volume {name} is on {place}: {remedy}")))
 }
 
@@ -309,8 +309,9 @@ fn check_restartable(state: &State, name: &str, node: &Node) -> Result<(), Refus
     };
     let (task, host) = (task.name(), &node.description.hostname);
     Err(Refused(format!(
-        "task {task} would not start again, because {host} takes no new tasks: run `swarmlet node update \
-         --availability active {host}` or `swarmlet volume move {name} NODE` first"
+        "task {task} would not start again, because {host} is paused or drained: activate the node first with \
+         `swarmlet node update --availability active {host}`; to move the volume instead, run `swarmlet volume move \
+         {name} NODE`"
     )))
 }
 
@@ -324,9 +325,9 @@ pub fn check_fenced(state: &State, name: &str) -> Result<(), Refused> {
         return Ok(());
     };
     Err(Refused(format!(
-        "a task may still write to volume {name} on {host}, which is down but still answers: start swarmlet there, \
-         run `swarmlet leave --force` there and join it again with its data, or \
-         stop both swarmlet and the container and run `swarmlet node rm --force {host}`"
+        "a task may still write to volume {name} on {host}, which is marked down but is still reachable: start \
+         swarmlet on that node; to join it again with its data, on that node first run `swarmlet leave --force`; to \
+         remove it, stop swarmlet and the container there, then run `swarmlet node rm --force {host}`"
     )))
 }
 
@@ -340,7 +341,7 @@ fn check_ready(node: &Node) -> Result<(), Refused> {
     match node.description.runtime {
         RuntimeKind::Docker => Ok(()),
         RuntimeKind::Process => Err(Refused(format!(
-            "node {hostname} has no container engine, and therefore no volumes"
+            "node {hostname} does not run Docker, so it has no volumes"
         ))),
     }
 }
@@ -384,7 +385,7 @@ fn no_suitable_node(state: &State, volumes: &[String]) -> Refused {
     // The node that passes the most filters is closest to a remedy.
     let reason = match reasons.max() {
         Some((refusal, service, host)) => format!("service {service} on {host}: {refusal}"),
-        None => "no node with a container engine is ready".to_owned(),
+        None => "no node with Docker is ready".to_owned(),
     };
     let fits_as_worker = |node: &Node| {
         let mut worker = node.clone();
@@ -394,7 +395,7 @@ fn no_suitable_node(state: &State, volumes: &[String]) -> Refused {
     let advice = if ready().any(fits_as_worker) {
         "join a worker"
     } else {
-        "join a node that can, or change a node or the service"
+        "add a suitable node, or change an existing node or the service"
     };
     let name = &volumes[0];
     Refused(format!(

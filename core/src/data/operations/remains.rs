@@ -67,7 +67,7 @@ impl LoadSizes {
         let (dump, left) = (size(self.dump), size(self.left.content()));
         if self.left.files == 0 && (self.is_pair || self.original != Some(0) || self.is_large()) {
             return Some(
-                "it has written no file, so the service may keep its data elsewhere".to_owned(),
+                "the load wrote no files, so the service may keep its data elsewhere".to_owned(),
             );
         }
         if self.is_pair {
@@ -88,7 +88,7 @@ impl LoadSizes {
             ));
         }
         self.is_untouched().then(|| {
-            format!("after a dump of {dump}, the volume has about as much as that of a new server")
+            format!("after a dump of {dump}, the volume has about as much data as a newly initialized server")
         })
     }
 
@@ -186,20 +186,20 @@ mod tests {
 
     #[test]
     fn a_load_without_effect_fails() {
-        check(sizes(700, 4096, [0, 0, 88]), "a new server");
+        check(sizes(700, 4096, [0, 0, 88]), "a newly initialized server");
         check(sizes(300_000, 4096, [0, 0, 88]), "has left only");
         check(sizes(5 * MB, 5 * MB, [0, 8192, 8192]), "has left only");
         check(
             sizes(40_000, 48 * MB, [47 * MB, 47 * MB, 47 * MB + 50_000]),
-            "a new server",
+            "a newly initialized server",
         );
         check(
             sizes(9 * MB, 90 * MB, [47 * MB, 47 * MB + 150_000, 47 * MB]),
-            "a new server",
+            "a newly initialized server",
         );
         check(sizes(300 * MB, 48 * MB, [47 * MB; 3]), "has left only");
-        check(sizes(5, 4096, [0, 0, 0]), "no file");
-        check(sizes(300_000, 0, [0, 0, 0]), "no file");
+        check(sizes(5, 4096, [0, 0, 0]), "wrote no files");
+        check(sizes(300_000, 0, [0, 0, 0]), "wrote no files");
     }
 
     #[test]

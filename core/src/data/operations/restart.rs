@@ -27,8 +27,9 @@ pub fn stranded(state: &State, operation: &Operation) -> Option<String> {
     let services = services(state, operation, |_| has_held);
     (!services.is_empty()).then(|| {
         format!(
-            "The tasks of {} stay stopped, because {host} takes no new tasks: run `swarmlet node update --availability \
-             active {host}` or `swarmlet volume move {name} NODE`.",
+            "The tasks of {} stay stopped, because {host} is paused or drained: activate the node with `swarmlet \
+             node update --availability active {host}`; to move the volume instead, run `swarmlet volume move \
+             {name} NODE`",
             services.join(", ")
         )
     })

@@ -142,8 +142,8 @@ fn a_move_holds_the_task_and_changes_both_owners_at_once() {
 
 #[test]
 fn tasks_start_again_without_the_driver() {
-    let silent = "the manager that copied the data was silent for 15 s";
-    let slow = "the tasks were held for 60 s: allow more time with --max-stop";
+    let silent = "the manager that was copying the data did not respond for 15 s";
+    let slow = "timed out after the tasks were stopped for 60 s: allow more time with --max-stop";
     for (renewals, expected) in [(0, silent), (5, slow)] {
         let mut world = world(|_| {});
         let plan = plan_backup(&world.state, "data").unwrap();
@@ -253,7 +253,7 @@ fn a_restore_without_a_suitable_node_says_which_node_is_needed() {
     };
     let worker = "join a worker";
     assert!(refusal("node.role == worker").ends_with(worker));
-    let other = "join a node that can, or change a node or the service";
+    let other = "add a suitable node, or change an existing node or the service";
     assert!(refusal("node.labels.disk == ssd").ends_with(other));
 }
 
@@ -287,7 +287,7 @@ fn no_file_is_copied_into_data_that_a_move_leaves_behind() {
     assert_eq!(refusal(&world), None);
     let plan = moving(&world, 2).unwrap().unwrap();
     let operation = begin(&mut world, plan);
-    let busy = "the move of volume data has not ended: try again afterwards";
+    let busy = "the move of volume data is still in progress: try again when it has finished";
     assert_eq!(refusal(&world).unwrap(), busy);
     assert!(take(&mut world, &operation, Action::Hold));
     settle(&mut world);

@@ -27,11 +27,12 @@ pub(super) fn services(state: &State, backup: &State) -> (Vec<Service>, Vec<Stri
             if let Some(spec) = earlier(backup, saved) {
                 service.spec = spec;
                 lines.push(format!(
-                    "use the earlier version of service {name}: the saved one was held back or rejected"
+                    "use the earlier version of service {name}: the version in the backup was still waiting to be \
+                     deployed, or was rejected"
                 ));
             } else if saved.gate.is_some() {
                 lines.push(format!(
-                    "leave out service {name}: a deployment held it back"
+                    "leave out service {name}: it was still waiting to be deployed"
                 ));
                 continue;
             }

@@ -39,7 +39,7 @@ pub enum RestoreError {
     NoCluster,
     /// The backup has another cluster's identifier.
     #[error(
-        "the backup belongs to another cluster ({0}): restore it on a host that is in no cluster"
+        "the backup belongs to another cluster ({0}): restore it on a host that is not part of a cluster"
     )]
     OtherCluster(String),
     /// The backup has a schema that this program does not know.
@@ -47,8 +47,8 @@ pub enum RestoreError {
     Newer(u32),
     /// A network cannot change while it exists.
     #[error(
-        "network {0} has other settings than in the backup: remove its services and the network, \
-         then restore again"
+        "network {0} has different settings than in the backup: remove its services and the network, then restore \
+         again"
     )]
     OtherNetwork(String),
     /// The identifier of a service is not free yet.

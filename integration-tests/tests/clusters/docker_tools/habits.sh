@@ -57,7 +57,7 @@ before=$(tasks web db)
 
 [ "$("$SWARMLET" volume inspect -f '{{.Name}}' data)" = shop_data ] || fail "the volume has no short name"
 said=$("$SWARMLET" service scale --detach db=2 2>&1)
-[[ $said == *'share the local volume shop_data, so they run on one host'* ]] || fail "scale says: $said"
+[[ $said == *'share the local volume shop_data, so they all run on one host'* ]] || fail "scale says: $said"
 "$SWARMLET" service scale db=1
 
 while read -r line; do

@@ -55,7 +55,7 @@ impl Shop<'_> {
         let backup = file(self.cluster, "guards.backup");
         self.says(&format!("volume backup shop_data {backup}"), 0, "Backed up")?;
         let line = format!("volume restore shop_date {backup}");
-        self.says(&line, 1, "No service uses a volume shop_date")?;
+        self.says(&line, 1, "No service uses a volume named shop_date")?;
         let copies = self.says("volume ls --copies", 0, "shop_data")?;
         ensure!(!copies.stdout.contains("shop_date"), "{copies:?}");
         Ok(())
@@ -110,8 +110,12 @@ impl Shop<'_> {
             .success()?;
         self.cluster.kill_daemon(self.home)?;
         self.comes_to("volume ls", "node down")?;
-        self.says("volume rm shop_data", 1, "still answers")?;
-        self.says(&format!("volume use shop_data {other}"), 1, "still answers")?;
+        self.says("volume rm shop_data", 1, "still reachable")?;
+        self.says(
+            &format!("volume use shop_data {other}"),
+            1,
+            "still reachable",
+        )?;
         self.cluster.start_daemon(self.home)?;
         self.cluster.all_ready()?;
         self.runs()
