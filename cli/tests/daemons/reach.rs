@@ -31,8 +31,9 @@ fn a_port_on_which_nothing_listens_is_shown_with_its_cause() {
 
     let nothing = "nothing listens on 8080";
     let other = format!("{nothing}; the task listens on {other}");
-    let local =
-        format!("{nothing}; the task listens on 8080 only at 127.0.0.99: let it listen on 0.0.0.0");
+    let local = format!(
+        "{nothing}; the task listens on 8080 only at 127.0.0.99: make it listen on 0.0.0.0"
+    );
     let causes = [("other", &*other), ("local", &*local), ("closes", nothing)];
     for (service, expected) in causes {
         wait_until(expected, || match errors(&cluster, service) {

@@ -167,7 +167,7 @@ fn files_are_managed_as_in_docker() {
     cluster.refused(
         0,
         &missing,
-        "Error: secret key not found: create it with swarmlet secret create key FILE",
+        "Error: secret key not found: create it with `swarmlet secret create key FILE`",
     );
     let create = "service create --name=s --config=app /bin/sleep 600";
     cluster.ok(0, &Vec::from_iter(create.split(' ')));

@@ -62,8 +62,8 @@ pub enum Rejection {
     NetworkNameTaken(String),
     /// A service or a task uses the network.
     #[error(
-        "network {name} is in use by service {service}: remove the service, or take it off the network with swarmlet \
-         service update --network-rm {name} {service}"
+        "network {name} is in use by service {service}: remove the service, or disconnect it with `swarmlet service \
+         update --network-rm {name} {service}`"
     )]
     NetworkInUse {
         /// The network's name.
@@ -94,8 +94,8 @@ pub enum Rejection {
     },
     /// The whole pool is in use.
     #[error(
-        "no free subnet in the address pool {0}: name one with --subnet, or choose another pool with `swarmlet \
-         cluster update --default-addr-pool`"
+        "no free subnet in the address pool {0}: pass --subnet; to use another pool, run `swarmlet cluster update \
+         --default-addr-pool CIDR`"
     )]
     NoFreeSubnet(Cidr),
     /// Internal networks have no way in from outside.
@@ -110,7 +110,7 @@ pub enum Rejection {
     #[error("secret or config {0} not found")]
     FileNotFound(FileId),
     /// A service names a secret or a config that does not exist.
-    #[error("{kind} {name} not found: create it with swarmlet {kind} create {name} FILE")]
+    #[error("{kind} {name} not found: create it with `swarmlet {kind} create {name} FILE`")]
     NoFile {
         /// The kind.
         kind: FileKind,
@@ -135,8 +135,8 @@ pub enum Rejection {
     },
     /// A service or a task uses the secret or config.
     #[error(
-        "{kind} {name} is in use by service {service}: remove the service, or take the {kind} from it with swarmlet \
-         service update --{kind}-rm {name} {service}"
+        "{kind} {name} is in use by service {service}: remove the service, or detach the {kind} with `swarmlet \
+         service update --{kind}-rm {name} {service}`"
     )]
     FileInUse {
         /// The kind.
@@ -148,15 +148,15 @@ pub enum Rejection {
     },
     /// The state would become too large.
     #[error(
-        "all secrets and configs together may have {0} MiB: remove unused ones with swarmlet secret rm and swarmlet \
-         config rm"
+        "secrets and configs are limited to {0} MiB in total: remove unused secrets with `swarmlet secret rm NAME`; \
+         remove unused configs with `swarmlet config rm NAME`"
     )]
     FilesFull(usize),
     /// No node has data of the volume.
     #[error("no such volume: {0}")]
     VolumeNotFound(String),
     /// The volume has an active operation.
-    #[error("a {kind} of volume {name} is in progress: try again when it has ended")]
+    #[error("a {kind} of volume {name} is in progress: try again when it has finished")]
     VolumeBusy {
         /// The volume's name.
         name: String,
@@ -170,8 +170,8 @@ pub enum Rejection {
     OperationUntidy(String),
     /// The copy is the one that tasks use.
     #[error(
-        "this copy of volume {0} is the one that tasks use: to delete its data, first give the volume up with \
-         `swarmlet volume rm {0}`"
+        "this copy of volume {0} is the one that tasks use: to delete its data, first remove the volume from the \
+         cluster with `swarmlet volume rm {0}`"
     )]
     CopyInUse(String),
     /// A user has asked the node to remove the copy.
@@ -181,8 +181,8 @@ pub enum Rejection {
     CopyBeingRemoved(String),
     /// A task may have the volume mounted.
     #[error(
-        "volume {name} is in use by task {task}: stop the service first, with `swarmlet service scale {service}=0` or \
-         `swarmlet service rm {service}`"
+        "volume {name} is in use by task {task}: stop the service first with `swarmlet service scale {service}=0`; \
+         to remove the service instead, run `swarmlet service rm {service}`"
     )]
     VolumeInUse {
         /// The volume's name.
@@ -204,8 +204,8 @@ pub enum Rejection {
     },
     /// Another service has the same port, and only one of both reads HTTP on it, or ends TLS.
     #[error(
-        "port {port} is already in use by service {service}: to share it, publish it in both services with tls=NAME, \
-         or in both with host=NAME or path=/PREFIX and without tls"
+        "port {port} is already in use by service {service}: to share it, publish it in both services with \
+         tls=NAME; for plain HTTP, use host=NAME or path=/PREFIX in both"
     )]
     PortNotShared {
         /// The port.
@@ -264,8 +264,8 @@ pub enum Rejection {
     },
     /// A guard uses the secret. The fields are the names of the secret and of the service.
     #[error(
-        "secret {0} has the passwords of a port of service {1}: remove the service, or publish the port with another \
-         secret in basic-auth"
+        "secret {0} holds the basic-auth passwords of service {1}: remove the service, or publish the port with \
+         another secret in basic-auth"
     )]
     PasswordsInUse(String, String),
     /// All ports for automatic assignment are in use.
@@ -365,8 +365,8 @@ pub enum Rejection {
     NotStaged,
     /// Two commands on one stack have overlapped.
     #[error(
-        "a command of {user} began later than this one, and has started deployment {number} of stack {stack}, so \
-         this one has deployed nothing: see `swarmlet stack history {stack}` before you repeat it"
+        "nothing was deployed, because a newer command by {user} started deployment {number} of stack {stack}: \
+         before you deploy again, run `swarmlet stack history {stack}`"
     )]
     Overtaken {
         /// The name of the stack.
@@ -377,7 +377,9 @@ pub enum Rejection {
         user: String,
     },
     /// A deployment is too large.
-    #[error("a deployment may have {0} services, networks, secrets and configs: split the stack")]
+    #[error(
+        "a deployment can have at most {0} services, networks, secrets and configs: split the stack"
+    )]
     TooManyChanges(u32),
     /// One service of a deployment was refused, and with it the whole deployment.
     #[error("service {service}: {cause}")]

@@ -60,7 +60,8 @@ impl<'a> AwsSecret<'a> {
         }
         if !is_parameter && name.contains(':') {
             return invalid(format!(
-                "invalid secret of AWS {text:?}: remove what follows its name, and give a key of its JSON as x-key or --key"
+                "invalid AWS secret {text:?}: remove the text after the name; to select a JSON key, use x-key or \
+                 --key"
             ));
         }
         let only = |text: &str, signs: &[u8]| {
@@ -75,7 +76,8 @@ impl<'a> AwsSecret<'a> {
             || path.any(|part| matches!(part, "." | ".."))
         {
             return invalid(format!(
-                "invalid secret of AWS {text:?}: expected a parameter such as /prod/db, {REFERENCE}NAME, or the ARN of either"
+                "invalid AWS secret {text:?}: expected a parameter such as /prod/db, {REFERENCE}NAME, or the ARN of \
+                 either"
             ));
         }
         Ok(Self {

@@ -242,8 +242,8 @@ impl ServiceSpec {
             }
             if self.mode.is_global() || !mount.can_be_marked() {
                 return invalid(format!(
-                    "cannot back up {source} of service {}: only a local volume that stays with one node can be \
-                     marked; remove x-backup or the label {label}",
+                    "cannot back up {source} of service {}, because it is not a local volume that stays on one \
+                     node: remove x-backup or the label {label}",
                     self.name
                 ));
             }

@@ -87,7 +87,7 @@ impl Calendar {
         match Self::new(expression, "UTC")?.next(Timestamp(0)) {
             Some(_) => Ok(()),
             None => Err(InvalidSpec(format!(
-                "invalid schedule {expression:?}: none of its months has such a day"
+                "invalid schedule {expression:?}: that day does not exist in the selected months"
             ))),
         }
     }
@@ -308,7 +308,10 @@ mod tests {
             ("0\u{a0}0 é * *", "\"é\" at column 5"),
             ("@reboot", "expected @hourly, @daily"),
             ("0 0 3 * * *", "expected 5 fields, but found 6"),
-            ("0 0 30 2 *", "none of its months has such a day"),
+            (
+                "0 0 30 2 *",
+                "that day does not exist in the selected months",
+            ),
         ] {
             let error = Calendar::check_expression(expression).unwrap_err().0;
             assert!(error.contains(expected), "{expression}: {error}");

@@ -95,7 +95,7 @@ impl fmt::Display for Probe {
 /// The error for a text that is not `/PATH` or `PORT/PATH`.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "invalid path {0:?} of a check: expected /PATH or PORT/PATH, such as /healthz or 8080/healthz"
+    "invalid health check path {0:?}: expected /PATH or PORT/PATH, such as /healthz or 8080/healthz"
 )]
 pub struct InvalidProbe(pub String);
 

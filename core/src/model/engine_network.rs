@@ -86,7 +86,7 @@ impl ServiceSpec {
         let mut aliases = self.task.networks.iter().flat_map(|one| &one.aliases);
         if let Some(alias) = aliases.next() {
             return invalid(format!(
-                "alias {alias} has no effect in network {name}, which has no names: remove the alias"
+                "alias {alias} has no effect in network {name}, which has no DNS names: remove the alias"
             ));
         }
         match network {

@@ -146,7 +146,7 @@ impl Service {
     /// What a user can do if most of its requests fail.
     pub(crate) fn failing_advice(&self) -> String {
         let name = &self.spec.name;
-        format!("read `swarmlet route logs --failed {name}` and `swarmlet service logs {name}`")
+        format!("read `swarmlet route logs --failed {name}`; read `swarmlet service logs {name}`")
     }
 }
 
@@ -159,8 +159,8 @@ impl fmt::Display for RequestTotals {
 impl fmt::Display for AvoidedTask {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self.reason {
-            OutlierReason::Slow => "avoided: answers much more slowly than the other tasks",
-            OutlierReason::Silent => "avoided: does not answer",
+            OutlierReason::Slow => "avoided: responds much more slowly than the other tasks",
+            OutlierReason::Silent => "avoided: not responding",
             OutlierReason::Failing => "avoided: fails more requests than the other tasks",
         })
     }
@@ -171,7 +171,7 @@ impl fmt::Display for RequestOutage {
         let Self { since, totals } = self;
         write!(
             f,
-            "most requests get 5xx or an invalid answer ({totals} at {since})"
+            "most requests get 5xx or an invalid response ({totals} at {since})"
         )
     }
 }

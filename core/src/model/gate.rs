@@ -61,13 +61,13 @@ impl fmt::Display for Gate {
         if self.is_closed {
             return write!(
                 f,
-                "deployment {number} failed before its turn: remove the cause, and deploy the stack again"
+                "deployment {number} failed before it reached this service: fix the cause, and deploy the stack again"
             );
         }
         let after: Vec<String> = self.after.iter().map(ToString::to_string).collect();
         write!(
             f,
-            "its turn in deployment {number} comes after {}",
+            "deployment {number} first waits for {}",
             after.join(", ")
         )
     }

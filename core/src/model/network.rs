@@ -166,12 +166,12 @@ pub struct ServiceAddress {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum NoAddress {
     /// No network has this name.
-    #[error("network {0} not found: create it with swarmlet network create {0}")]
+    #[error("network {0} not found: create it with `swarmlet network create {0}`")]
     NotFound(String),
     /// All addresses are in use.
     #[error(
-        "all {addresses} addresses of network {name} ({subnet}) are in use: create a larger network, and move services \
-         to it with swarmlet service update --network-add NEW --network-rm {name}"
+        "all {addresses} addresses of network {name} ({subnet}) are in use: create a larger network, and move \
+         services to it with `swarmlet service update --network-add NEW --network-rm {name} SERVICE`"
     )]
     Full {
         /// The network's name.

@@ -15,8 +15,8 @@ LbPolicy::SourceHash if self.lb.prefer_zone() => invalid(
                  client to the same task: choose round-robin or least-conn, or set --lb-prefer-zone=false \
                  (in Compose: x-lb-prefer-zone)".to_owned()),
 LbPolicy::Cookie if !self.ports.iter().any(|port| port.options.reads_http()) => invalid(
-                "the policy cookie needs a port that reads HTTP: add path=/ to a published port, as in 80:8080,path=/ \
-                 (in Compose: x-path: /), or choose source-hash".to_owned()),
+                "the policy cookie needs an HTTP port: add path=/ to a published port, as in 80:8080,path=/ (in \
+                 Compose: x-path: /), or choose source-hash".to_owned()),
 _ => Ok(()),
 }
     }

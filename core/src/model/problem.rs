@@ -214,7 +214,7 @@ impl ProblemKind {
                 list(managers.iter().map(ToString::to_string))
             ),
             Self::Silent => format!(
-                "the daemon of {at} does not report, but its host answers: its containers may still run"
+                "the daemon of {at} is not responding, but its host is reachable: its containers may still be running"
             ),
             Self::Clock { ahead_ms } => {
                 let side = if *ahead_ms > 0 { "ahead of" } else { "behind" };
@@ -297,8 +297,8 @@ impl ProblemKind {
                 list(managers.iter().map(|manager| manager.address.to_string()))
             ),
             Self::Silent => format!(
-                "start swarmlet there (`systemctl restart swarmlet`), or stop its containers and run `swarmlet node rm \
-                 --force {}`",
+                "start swarmlet on that node (`systemctl restart swarmlet`); to remove the node instead, stop its \
+                 containers, then run `swarmlet node rm --force {}`",
                 at.hostname
             ),
             Self::Clock { .. } => {
@@ -320,8 +320,8 @@ impl ProblemKind {
                 user: DiskUser::Mount,
                 ..
             } => "free up space, enlarge the disk or move the data: otherwise tasks cannot write to it".to_owned(),
-            Self::Engine { .. } => "restart the engine (`systemctl restart docker`), and look for \
-                 the cause with `journalctl -u docker`"
+            Self::Engine { .. } => "restart Docker (`systemctl restart docker`), and look for the cause with \
+                `journalctl -u docker`"
                 .to_owned(),
             Self::Descriptors { .. } => "raise the limit (LimitNOFILE= with `systemctl edit \
                  swarmlet`, or `ulimit -n`) and restart the process"

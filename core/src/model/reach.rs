@@ -244,8 +244,8 @@ impl fmt::Display for ClosedPort {
                 };
                 write!(
                     f,
-                    "nothing listens on {target}; the task listens on {target} only at {address}: \
-                     let it listen on 0.0.0.0"
+                    "nothing listens on {target}; the task listens on {target} only at {address}: make it listen on \
+                     0.0.0.0"
                 )
             }
             Cause::IgnoresPort(port) => write!(
@@ -305,7 +305,7 @@ mod tests {
         check(own, &["0.0.0.0:80", "[::]:80"], "…; the task listens on 80");
         let two = ["0.0.0.0:443", "127.0.0.1:80"];
         check(own, &two, "…; the task listens on 80, 443");
-        let local = "…; the task listens on 8080 only at 127.0.0.1: let it listen on 0.0.0.0";
+        let local = "…; the task listens on 8080 only at 127.0.0.1: make it listen on 0.0.0.0";
         check(own, &["[::1]:8080", "127.0.0.1:8080", "0.0.0.0:80"], local);
         check(own, &["[::]:8080"], &local.replace("127.0.0.1", "[::]"));
         let blocked =

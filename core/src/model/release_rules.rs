@@ -44,7 +44,7 @@ impl ServiceSpec {
         };
         if let Some(obstacle) = self.obstacle(share > 0) {
             return invalid(format!(
-                "service {} cannot be updated with {what}, because {obstacle}: change that, or give {remedy}",
+                "service {} cannot be updated with {what}, because {obstacle}: change that, or pass {remedy}",
                 self.name
             ));
         }
@@ -63,7 +63,9 @@ impl ServiceSpec {
         }
         if let Some(port) = self.ports.iter().find(|port| port.mode == PortMode::Host) {
             let port = port.target;
-            return Some(format!("no balancer sees port {port}, which has mode=host"));
+            return Some(format!(
+                "port {port} has mode=host, which bypasses the balancer"
+            ));
         }
         if self.lb.endpoint_mode() == EndpointMode::Dnsrr {
             return Some("the endpoint mode dnsrr lets clients choose the tasks".to_owned());
@@ -78,8 +80,8 @@ impl ServiceSpec {
         let is_shared = |port: &PortSpec| self.is_test_port(port) && port.options.names().len() > 1;
         if test.parse::<u16>().is_err() && self.ports.iter().any(is_shared) {
             return invalid(format!(
-                "service {} publishes the name {test:?} of --update-test together with other names, which would lead \
-                 to the new version as well: publish it as a further port",
+                "service {} publishes the name {test:?} of --update-test together with other names, which would \
+                 lead to the new version as well: publish it as a separate port",
                 self.name
             ));
         }
@@ -87,7 +89,7 @@ impl ServiceSpec {
             return Ok(());
         }
         invalid(format!(
-            "service {} publishes no port or name {test:?} for --update-test: publish it as a further port",
+            "service {} publishes no port or name {test:?} for --update-test: publish it as an additional port",
             self.name
         ))
     }

@@ -69,8 +69,8 @@ impl PortRoute {
         }
         if tls.is_some_and(|tls| tls.raw) {
             return invalid(
-                "a port with raw reads no HTTP, so it cannot have host, path or another option of a route: remove raw, \
-                 which gRPC does not need"
+                "a port with raw does not parse HTTP, so it cannot have host, path or other route options: remove \
+                 raw (gRPC does not need it)"
                     .to_owned(),
             );
         }
@@ -88,7 +88,7 @@ impl PortRoute {
         let is_host = |host: &str| is_name(host) && host.parse::<IpAddr>().is_err();
         if let Some(host) = self.hosts.iter().find(|host| !is_host(host)) {
             return invalid(format!(
-                "invalid host name {host:?}: expected a name from DNS without a port, such as shop.example.com or \
+                "invalid host name {host:?}: expected a DNS name without a port, such as shop.example.com or \
                  *.example.com; a route without a host name gets the requests for all other hosts"
             ));
         }
@@ -120,7 +120,7 @@ impl PortRoute {
         let rows = rows.map(|row| (!row.values(self).is_empty(), row.key));
         match others.into_iter().chain(rows).find(|(is_set, _)| *is_set) {
             Some((_, key)) => invalid(format!(
-                "a port with passthrough decrypts nothing, so {key} cannot work: remove {key} or passthrough"
+                "a port with passthrough does not terminate TLS, so {key} cannot work: remove {key} or passthrough"
             )),
             None => self.validate_options(&tls.names).map_err(InvalidSpec),
         }
@@ -185,7 +185,7 @@ mod tests {
             ("*.example.com", "/", ""),
             ("localhost", "/.well-known", ""),
             ("a.example:80", "", "without a port"),
-            ("10.0.0.1", "", "a name from DNS"),
+            ("10.0.0.1", "", "a DNS name"),
             ("*", "", "all other hosts"),
             ("a", "api", "begin with a slash"),
             ("a", "/api/*", "everything below it"),

@@ -76,9 +76,9 @@ rows! {
     STRIP_PATH: "strip-path", Switch, 2, "Strips path", "remove the prefix";
     TRUST_PROXY: "trust-proxy", Networks, 2, "Trusts proxy", "keep X-Forwarded-For and -Proto from this network";
     REDIRECT_TO: "redirect-to", Name, 3, "Redirects to", "redirect the port's other names to this one";
-    BASIC_AUTH: "basic-auth", Secret, 3, "Passwords", "ask for one of the secret's lines USER:PASSWORD";
-    ALLOW: "allow", Networks, 3, "Allows", "refuse HTTP requests from other networks";
-    RESPONSE_TIMEOUT: "response-timeout", Duration, 3, "Response timeout", "answer 504 if the response begins later";
+    BASIC_AUTH: "basic-auth", Secret, 3, "Passwords", "require a login from the secret's USER:PASSWORD lines";
+    ALLOW: "allow", Networks, 3, "Allows", "reject HTTP requests from other networks";
+    RESPONSE_TIMEOUT: "response-timeout", Duration, 3, "Response timeout", "return 504 if the response starts later";
     TRUST_HEADER: "trust-header", Headers, 4, "Trusts header", "pass this header only from the networks of trust-proxy";
     HTTP1_ONLY: "http1-only", Switch, 4, "HTTP/1 only", "do not offer HTTP/2";
     PASSTHROUGH: "passthrough", Switch, 4, "Passthrough", "let the task terminate TLS for the names of tls=";

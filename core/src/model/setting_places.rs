@@ -241,13 +241,13 @@ mod tests {
         };
         for (flag, end) in [
             ("drain-timeout", "its stop signal [default: 10s]"),
-            ("check-start-period", "the first pass [default: 60s]"),
+            ("check-start-period", "a check passes [default: 60s]"),
             ("rollback-progress-deadline", "no limit [default: 10m]"),
             ("update-delay", "is replaced [default: 0s]"),
             ("update-order", "the new task [default: stop-first]"),
             (
                 "restart-condition",
-                "ended [default: any; for jobs: on-failure]",
+                "exited [default: any; for jobs: on-failure]",
             ),
             ("pid", "all processes of its node"),
         ] {

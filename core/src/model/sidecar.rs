@@ -189,12 +189,12 @@ impl ServiceSpec {
             let other = named(service);
             if other.is_none() && *service != self.name {
                 return invalid(format!(
-                    "it waits for {service}, which is no earlier container of the task"
+                    "it waits for {service}, which is not an earlier container of the task"
                 ));
             }
             if *condition == Condition::Completed && !other.is_some_and(|it| it.may_complete) {
                 return invalid(format!(
-                    "it waits for the completion of {service}, which ends the task: choose another condition"
+                    "it waits for the completion of {service}, which would stop the task: choose another condition"
                 ));
             }
         }

@@ -74,18 +74,19 @@ impl PortTls {
     fn flaw(name: &str, has_certificate: bool) -> Option<&'static str> {
         let domain = name.strip_prefix("*.").unwrap_or(name);
         if name.parse::<IpAddr>().is_ok() {
-            Some("clients send no server name for an IP address: use a name from DNS")
+            Some("clients send no server name for an IP address: use a DNS name")
         } else if !name.is_ascii() {
             Some("write the name in punycode (xn--…)")
         } else if !is_name(name) {
-            Some("expected a name from DNS, such as shop.example.com")
+            Some("expected a DNS name, such as shop.example.com")
         } else if has_certificate {
             None
         } else if domain != name {
             Some("a wildcard needs your own certificate: add cert=SECRET, or list the names")
         } else if !name.contains('.') {
             Some(
-                "authorities certify only complete names, such as shop.example.com: complete it, or add cert=SECRET",
+                "a certificate authority needs a fully qualified name, such as shop.example.com: use the full name, \
+                 or add cert=SECRET",
             )
         } else {
             None
@@ -146,15 +147,19 @@ mod tests {
             ("*.example.com", Some("own"), ""),
             ("localhost", Some("own"), ""),
             ("*.example.com", None, "a wildcard needs"),
-            ("localhost", None, "only complete names"),
+            ("localhost", None, "fully qualified name"),
             ("10.0.0.1", Some("own"), "IP address"),
             ("bücher.example", None, "punycode"),
-            ("https://example.com", None, "expected a name"),
-            ("a..example", None, "expected a name"),
-            ("-a.example", None, "expected a name"),
-            ("a.*.example", Some("own"), "expected a name"),
-            (&format!("{longest}b"), None, "expected a name"),
-            (&format!("{}.com", "a".repeat(64)), None, "expected a name"),
+            ("https://example.com", None, "expected a DNS name"),
+            ("a..example", None, "expected a DNS name"),
+            ("-a.example", None, "expected a DNS name"),
+            ("a.*.example", Some("own"), "expected a DNS name"),
+            (&format!("{longest}b"), None, "expected a DNS name"),
+            (
+                &format!("{}.com", "a".repeat(64)),
+                None,
+                "expected a DNS name",
+            ),
         ] {
             let error = tls(&[name], secret).validate(false).err();
             let error = error.map(|error| error.to_string()).unwrap_or_default();

@@ -71,7 +71,7 @@ impl ServiceSpec {
         let mistake = if triggers.is_empty() {
             return Ok(());
         } else if !self.is_triggered() {
-            "the settings of a schedule have no effect without one: add a schedule, or remove them"
+            "schedule settings have no effect without a schedule: add a schedule, or remove them"
         } else if !self.mode.is_job() {
             "only jobs have schedules and manual triggers: use the mode replicated-job or global-job"
         } else if triggers.schedule.is_some() && triggers.manual == Some(true) {

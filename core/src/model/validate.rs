@@ -173,7 +173,7 @@ impl NetworkSpec {
         }
         if EngineNetwork::named(&self.name).is_some() {
             return invalid(format!(
-                "network name {} belongs to a network of the container engine: choose another name",
+                "network name {} is reserved by Docker: choose another name",
                 self.name
             ));
         }

@@ -347,8 +347,7 @@ fn a_check_needs_a_published_port_and_sane_numbers() {
     check(
         asks(Probe::Http { port: None, path }, |_| {}),
         Err(
-            "invalid path \"/a b\" of a check: expected /PATH or PORT/PATH, such as /healthz or \
-             8080/healthz",
+            "invalid health check path \"/a b\": expected /PATH or PORT/PATH, such as /healthz or 8080/healthz",
         ),
     );
 }

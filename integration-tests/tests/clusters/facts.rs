@@ -35,7 +35,7 @@ fn closed_ports_and_kills_for_memory_are_reported() -> Result<()> {
     create("itself", limit, &format!("exec {HUNGRY}"))?;
 
     let other = "nothing listens on 8080; the task listens on 80";
-    let local = "nothing listens on 8080; the task listens on 8080 only at 127.0.0.1: let it listen on 0.0.0.0";
+    let local = "nothing listens on 8080; the task listens on 8080 only at 127.0.0.1: make it listen on 0.0.0.0";
     let on_host = "nothing listens on 8105; the task listens on 8106";
     let causes = [
         ("other", other),

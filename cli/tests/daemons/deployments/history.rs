@@ -101,7 +101,10 @@ fn a_command_that_began_earlier_and_arrives_later_is_refused() {
     let said = String::from_utf8_lossy(&output.stderr);
     assert_has(
         &said,
-        &["began later than this one", "deployment 2 of stack shop"],
+        &[
+            "nothing was deployed, because a newer command",
+            "deployment 2 of stack shop",
+        ],
     );
     assert_eq!((output.status.code(), shop.history().len()), (Some(1), 2));
 }

@@ -57,7 +57,7 @@ settings! {
         5 => stop_grace_period: Duration = (STOP_GRACE_PERIOD) {
             flag: "stop-grace-period", topic: Some(Topic::Restarts),
             compose: "stop_grace_period", docker: Given("StopGracePeriod"),
-            help: "Time between the stop signal and the kill of a task",
+            help: "Time to wait after the stop signal before a task is killed",
         }
         6 => unhealthy_action: UnhealthyAction = (UnhealthyAction::Restart) {
             flag: "unhealthy-action", value_name: "ACTION", topic: Some(Topic::Health),
@@ -66,13 +66,13 @@ settings! {
         190 => domainname: String {
             flag: "domainname", value_name: "DOMAIN", compose: "domainname", schema: 2,
             only: Some((is_domain, "a domain of at most 64 characters, such as example.com")),
-            help: "Domain of the containers, which completes their host name",
+            help: "Domain name of the containers",
         }
         #[serde(rename = "AWSRole")]
         480 => aws_role: String {
             flag: "aws-role", value_name: "ARN", schema: 3,
             only: Some((is_role, "the ARN of an IAM role, such as arn:aws:iam::123456789012:role/NAME")),
-            help: "IAM role whose credentials the SDKs of AWS find in the containers; an empty value removes it",
+            help: "IAM role that the AWS SDKs in the containers use; an empty value removes it",
         }
     }
 
@@ -81,7 +81,7 @@ settings! {
     pub struct EngineSettings {
         1 => init: bool {
             flag: "init", compose: "init", docker: Given("Init"), docker_since: 37,
-            help: "Run an init process that forwards signals and reaps processes [default: the engine's]",
+            help: "Run an init process that forwards signals and reaps processes [default: Docker's]",
         }
         #[serde(rename = "TTY")]
         2 => tty: bool = (false) {
@@ -107,16 +107,16 @@ settings! {
         }
         6 => shm_size: u64 {
             flag: "shm-size", compose: "shm_size",
-            help: "Size of /dev/shm, such as 256m [default: the engine's, or 64m]",
+            help: "Size of /dev/shm, such as 256m [default: Docker's, or 64m]",
         }
         7 => oom_score_adj: i32 = (0) {
             flag: "oom-score-adj", compose: "oom_score_adj", docker: Filled("OomScoreAdj"), docker_since: 46,
-            help: "How early the kernel kills the container when memory runs out, -1000 to 1000",
+            help: "OOM score adjustment, -1000 to 1000; containers with higher values are killed first",
         }
         #[serde(rename = "IpcMode")]
         8 => ipc: String {
             flag: "ipc", value_name: "MODE", compose: "ipc",
-            help: "Shared memory and semaphores: none, private, shareable or host [default: the engine's]",
+            help: "IPC mode: none, private, shareable or host [default: Docker's]",
         }
         #[serde(rename = "PidMode")]
         9 => pid: String {
@@ -126,11 +126,11 @@ settings! {
         #[serde(rename = "UsernsMode")]
         10 => userns: String {
             flag: "userns", value_name: "MODE", compose: "userns_mode",
-            help: "Use `host` to turn off the engine's user namespaces",
+            help: "Use `host` to turn off Docker's user namespaces",
         }
         11 => runtime: String {
             flag: "runtime", value_name: "NAME", compose: "runtime",
-            help: "OCI runtime, such as runc [default: the engine's]",
+            help: "OCI runtime, such as runc [default: Docker's]",
         }
     }
 
@@ -145,12 +145,13 @@ settings! {
         #[serde(serialize_with = "nanoseconds")]
         2 => timeout: Duration {
             flag: "health-timeout", compose: "timeout", docker: Filled("Timeout"),
-            help: "Maximum duration of a health check [default: the image's, or 30s]",
+            help: "Timeout of a health check [default: the image's, or 30s]",
         }
         #[serde(serialize_with = "nanoseconds")]
         3 => start_period: Duration {
             flag: "health-start-period", compose: "start_period", docker: Filled("StartPeriod"),
-            help: "Time after the start in which failures do not count, until the first pass [default: the image's, or 5m]",
+            help: "Start period in which failed checks do not count, until a check passes [default: the image's, or \
+                   5m]",
         }
         #[serde(serialize_with = "nanoseconds")]
         5 => start_interval: Duration {
@@ -175,7 +176,7 @@ settings! {
         #[serde(serialize_with = "nanoseconds")]
         2 => timeout: Duration = (Duration::from_secs(1)) {
             flag: "check-timeout",
-            help: "Maximum duration of such a check",
+            help: "Timeout of a --check-http or --check-tcp check",
         }
         3 => rise: u32 = (2) {
             flag: "check-rise",
@@ -188,7 +189,7 @@ settings! {
         #[serde(serialize_with = "nanoseconds")]
         5 => start_period: Duration = (Duration::from_secs(60)) {
             flag: "check-start-period",
-            help: "Time after the start in which failures do not count, until the first pass",
+            help: "Start period in which failed checks do not count, until a check passes",
         }
         /// Django refuses the address of a container unless `ALLOWED_HOSTS` lists it. Django and Rails both accept
         /// `localhost` in their default settings for development.
@@ -206,12 +207,12 @@ settings! {
     pub struct RestartPolicy {
         1 => condition: RestartCondition = (RestartCondition::Any) {
             flag: "restart-condition", value_name: "CONDITION", compose: "condition", docker: Always("Condition"),
-            help: "When to replace a task that ended [default: any; for jobs: on-failure]",
+            help: "When to replace a task that exited [default: any; for jobs: on-failure]",
         }
         #[serde(serialize_with = "nanoseconds")]
         2 => delay: Duration = (Duration::ZERO) {
             flag: "restart-delay", compose: "delay", docker: Given("Delay"),
-            help: "Minimum time between the end of a task and the start of its replacement; grows after repeated failures",
+            help: "Minimum delay before a task that exited is replaced; grows after repeated failures",
         }
         /// Each slot has its own count.
         3 => max_attempts: u32 = (0) {
@@ -230,8 +231,8 @@ settings! {
     pub struct Triggers {
         1 => schedule: String {
             flag: "schedule", value_name: "CRON", schema: 2,
-            help: "Run the job at these times: MINUTE HOUR DAY MONTH WEEKDAY, such as '30 2 * * *'; an empty value \
-                   leaves a job that runs on request",
+            help: "Run the job at these times: MINUTE HOUR DAY MONTH WEEKDAY, such as '30 2 * * *'; with an empty \
+                   value, the job runs only on request",
         }
         2 => timezone: String = ("UTC".to_owned()) {
             flag: "schedule-timezone", value_name: "ZONE", schema: 2,
@@ -239,17 +240,17 @@ settings! {
         }
         3 => concurrency: Concurrency = (Concurrency::Forbid) {
             flag: "schedule-concurrency", value_name: "POLICY", schema: 2,
-            help: "Action at a due time if the previous run has not ended",
+            help: "Action if a run is due while the previous run is still active",
         }
         4 => missed_fires: MissedFires = (MissedFires::One) {
             flag: "schedule-missed-fires", value_name: "POLICY", schema: 2,
-            help: "Action for due times at which the cluster had no leader",
+            help: "Action for runs that were missed while the cluster had no leader",
         }
         /// It includes the wait for a node, and all restarts.
         #[serde(serialize_with = "nanoseconds")]
         5 => timeout: Duration = (Duration::ZERO) {
             flag: "schedule-timeout", schema: 2,
-            help: "Time after which a run is stopped, 0s for no limit",
+            help: "Timeout of a run, 0s for no limit",
         }
         6 => manual: bool {
             flag: "manual-trigger", schema: 2,
@@ -274,13 +275,13 @@ settings! {
         #[serde(rename = "LBPreferZone")]
         4 => prefer_zone: bool = (false) {
             flag: "lb-prefer-zone", schema: 4,
-            help: "Prefer tasks in the zone of the node that accepts the connection, as far as all tasks still get an \
-                   even share",
+            help: "Prefer tasks in the zone of the node that accepts the connection, as long as all tasks still get \
+                   an even share",
         }
         #[serde(rename = "LBOutlierDetection")]
         5 => outlier_detection: bool = (true) {
             flag: "lb-outlier-detection", schema: 4,
-            help: "Avoid a task that fails, is silent or is much slower while the other tasks are not",
+            help: "Avoid a task that fails, does not respond or is much slower, unless the other tasks do the same",
         }
         #[serde(serialize_with = "nanoseconds")]
         3 => drain_timeout: Duration = (DRAIN_TIMEOUT) {
@@ -297,26 +298,26 @@ settings! {
     pub struct ReleaseConfig {
         1 => strategy: UpdateStrategy = (UpdateStrategy::Rolling) {
             flag: "strategy", value_name: "STRATEGY", schema: 2,
-            help: "How the new version takes over",
+            help: "How the new version replaces the old version",
         }
         2 => canary: FailureRatio = (FailureRatio::default()) {
             flag: "canary", value_name: "SHARE", schema: 2,
-            help: "Share of the requests that new tasks get for the bake time, such as 25%; 0% for no canary",
+            help: "Share of the requests that new tasks get during the bake time, such as 25%; 0% for no canary",
         }
         #[serde(serialize_with = "nanoseconds")]
         3 => bake: Duration = (Duration::from_secs(300)) {
             flag: "bake", schema: 2,
-            help: "Time in which a canary or a blue-green update is judged, while the old tasks stay",
+            help: "How long to evaluate a canary or blue-green update before the old tasks are removed",
         }
         #[serde(serialize_with = "nanoseconds")]
         4 => warm_up: Duration = (Duration::from_secs(30)) {
             flag: "warm-up", schema: 2,
-            help: "Time in which errors do not fail a rolling update; also the first part of the bake time, at most half of \
-                   it, in which slow answers do not count",
+            help: "Warm-up time in which errors do not fail a rolling update; slow responses are also ignored for \
+                   this long, but at most for half of the bake time",
         }
         5 => promote: Promotion = (Promotion::Auto) {
             flag: "promote", value_name: "MODE", schema: 2,
-            help: "When a canary goes on, and when blue-green switches",
+            help: "When a canary is promoted, or blue-green switches traffic",
         }
         6 => test: String {
             flag: "test", value_name: "PORT|NAME", schema: 2,
@@ -325,7 +326,7 @@ settings! {
         #[serde(rename = "FailOn5xx")]
         7 => fail_on_5xx: bool = (true) {
             flag: "fail-on-5xx", schema: 4,
-            help: "Fail a rolling update if most HTTP requests to the new tasks get 5xx or an invalid answer",
+            help: "Fail a rolling update if most HTTP requests to the new tasks get 5xx or an invalid response",
         }
     }
 
@@ -348,7 +349,7 @@ settings! {
         #[serde(serialize_with = "nanoseconds")]
         3 => monitor: Duration = (Duration::from_secs(5)) {
             flag: "monitor", compose: "monitor", docker: Filled("Monitor"), docker_since: 25,
-            help: "Time after the start of a task in which its end counts as a failure",
+            help: "Time after a task starts in which an exit counts as a failure",
         }
         4 => max_failure_ratio: FailureRatio = (FailureRatio::default()) {
             flag: "max-failure-ratio", compose: "max_failure_ratio", docker: Always("MaxFailureRatio"), docker_since: 25,
@@ -356,7 +357,7 @@ settings! {
         }
         5 => failure_action: FailureAction = (FailureAction::Pause) {
             flag: "failure-action", value_name: "ACTION", compose: "failure_action", docker: Always("FailureAction"),
-            help: "Action if more tasks fail",
+            help: "Action if more tasks fail than tolerated",
         }
         /// It has no effect if `min_healthy_percent` or `max_percent` is given.
         6 => order: UpdateOrder = (UpdateOrder::StopFirst) {
@@ -403,7 +404,7 @@ words! {
     /// What happens at a due time while a run is active.
     pub enum Concurrency {
         #[default]
-        1 => Forbid "forbid": "Skip the due time",
+        1 => Forbid "forbid": "Skip the new run",
         2 => Queue "queue": "Start one run afterwards",
     }
 
@@ -411,7 +412,7 @@ words! {
     pub enum MissedFires {
         #[default]
         1 => One "one": "Catch up with one run",
-        2 => Skip "skip": "Wait for the next due time",
+        2 => Skip "skip": "Wait for the next scheduled run",
     }
 
     /// How the balancer chooses an endpoint for a connection.

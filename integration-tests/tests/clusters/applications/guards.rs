@@ -175,7 +175,7 @@ fn a_deployment_fails_while_a_host_without_its_daemon_accepts_an_old_password() 
     ] {
         let refusal = format!("{:?}", cluster.swarmlet(command));
         ensure!(
-            refusal.contains("host2") && refusal.contains("but its host answers"),
+            refusal.contains("host2") && refusal.contains("but its host is reachable"),
             "{refusal}"
         );
     }

@@ -336,6 +336,8 @@ fn check_idle(state: &State) {
             (step.phase, step.percent, step.is_warm)
                 != (release.phase, release.percent, release.is_warm)
         }
+        // A task that has waited continues to wait, with the wording of this version.
+        Command::ExplainTask { id, .. } => state.task(id).unwrap().status.error.is_none(),
         _ => true,
     });
     assert!(decisions.is_empty(), "{decisions:?}");
