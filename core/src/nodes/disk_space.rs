@@ -143,7 +143,7 @@ impl FullDisks {
             [only] => format!("the disk of manager {only} is full"),
             all => format!("the disks of the managers {} are full", all.join(", ")),
         };
-        format!("the cluster cannot store changes, and replaces no failed task: {cause}")
+        format!("the cluster cannot store changes, and cannot replace failed tasks: {cause}")
     }
 
     pub(crate) fn remedy() -> String {
@@ -263,8 +263,8 @@ mod tests {
         ] {
             let text = FullDisks::of(&world.state, raft_ids).to_string();
             let expected = format!(
-                "the cluster cannot store changes, and replaces no failed task: {cause}; free up disk space there: \
-                 writes are refused below 64 MiB"
+                "the cluster cannot store changes, and cannot replace failed tasks: {cause}; free up disk space \
+                 there: writes are refused below 64 MiB"
             );
             assert_eq!(text, expected);
             assert_eq!(Names::of(&world.state).prose(&text), expected);

@@ -72,7 +72,7 @@ pub enum RemovalError {
     NotDown(NodeId),
     /// It is down, and a writer may still run.
     #[error(
-        "node {host} was not removed, because it is down but still answers, and {writers}: {advice}"
+        "node {host} was not removed, because it is marked down but is still reachable, and {writers}: {advice}"
     )]
     HostAnswers {
         /// The host name of the node.
@@ -84,8 +84,8 @@ pub enum RemovalError {
     },
     /// It is ready, and has not stopped a writer in time.
     #[error(
-        "node {host} was drained but not removed, because it does not report the end of its tasks, and {writers}: stop the \
-         container, and run `swarmlet node rm --force {host}` again"
+        "node {host} was drained but not removed, because it has not confirmed that its tasks stopped, and \
+         {writers}: stop the container, then repeat `swarmlet node rm --force {host}`"
     )]
     NotStopped {
         /// The host name of the node.
@@ -154,7 +154,8 @@ impl NodeRemoval {
         let warning = |task: &&Task| {
             let writer = may_write(task);
             format!(
-                "{writer} on {host}, and its successor does not wait for it: make sure that it has stopped"
+                "{writer} on {host}, and its replacement does not wait for it: make sure that the old container has \
+                 stopped"
             )
         };
         let warnings = running.iter().map(warning).collect();
@@ -213,8 +214,8 @@ mod tests {
     use crate::model::{Mount, MountKind, Problem, ProblemKind};
     use crate::testing::{World, node, node_id, spec, volume};
 
-    const WARNING: &str = "task db.1 may still write to /mnt/db on n1, and its successor does not wait for it: make sure \
-                           that it has stopped";
+    const WARNING: &str = "task db.1 may still write to /mnt/db on n1, and its replacement does not wait for it: \
+                           make sure that the old container has stopped";
 
     /// A writer runs on the first of two nodes.
     fn world() -> (World, Task) {
@@ -283,9 +284,9 @@ mod tests {
     fn force_is_the_users_word_for_a_node_that_is_down() {
         let (mut world, _) = world();
         stop_daemon(&mut world);
-        let refusal = "node n1 was not removed, because it is down but still answers, and task db.1 may still write to \
-                       /mnt/db: start or reconnect swarmlet there, or stop both swarmlet and the container and run \
-                       `swarmlet node rm --force n1`";
+        let refusal = "node n1 was not removed, because it is marked down but is still reachable, and task db.1 may \
+                       still write to /mnt/db: start or reconnect swarmlet on that node; to remove the node \
+                       instead, stop swarmlet and the container there, then run `swarmlet node rm --force n1`";
         assert_eq!(ask(&mut world, RemovalRequest::Plain), refusal);
         assert_eq!(ask(&mut world, RemovalRequest::Continued), refusal);
         assert_eq!(

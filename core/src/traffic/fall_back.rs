@@ -15,8 +15,8 @@ pub fn reason(ports: &[u16]) -> String {
 pub fn warning(state: &State, spec: &ServiceSpec) -> Option<String> {
     let (port, hosts) = blocked(state, spec)?;
     Some(format!(
-        "the firewall of {hosts} blocks TCP port {port}, so clients are lost whenever the proxy has the port instead of \
-         the kernel path: open it there to all addresses"
+        "the firewall of {hosts} blocks TCP port {port}, so connections fail whenever the proxy serves the port \
+         instead of the kernel path: open the port in that firewall to all addresses"
     ))
 }
 

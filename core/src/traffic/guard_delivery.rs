@@ -129,22 +129,24 @@ impl GuardDelivery {
         let cut_off = problems.find(|kind| matches!(kind, ProblemKind::CutOff { .. }));
         let advice = match (diagnosis::reach(state, heard, node), cut_off) {
             _ if node.is_ready() => {
-                "its balancer has not confirmed it: run `swarmlet doctor` there".to_owned()
+                "its balancer has not confirmed the guard: on that node, run `swarmlet doctor`"
+                    .to_owned()
             }
             (HostReach::Left, _) => return,
             (HostReach::Unreachable, _) => {
                 return self.off.push(format!(
-                    "{at} does not answer, and lacks the current guard of service {service}: when it returns, it serves \
-                     its earlier routes until it reaches a manager"
+                    "{at} is unreachable, and does not have the current guard of service {service}: when it \
+                     recovers, it serves its old routes until it reaches a manager"
                 ));
             }
             (_, Some(kind)) => format!("it is cut off from the managers: {}", kind.remedy(&at)),
             (HostReach::Answers, None) => format!(
-                "its daemon does not report, but its host answers: start swarmlet there (`systemctl restart swarmlet`), \
-                 or shut the host down. If another machine has its address now, run `swarmlet node rm --force {name}`"
+                "its daemon is not responding, but its host is reachable: start swarmlet there (`systemctl restart \
+                 swarmlet`), or shut the host down; if another machine has its address now, run `swarmlet node rm \
+                 --force {name}`"
             ),
             (HostReach::Untried, None) => {
-                "its daemon does not report: start swarmlet there (`systemctl restart swarmlet`)"
+                "its daemon is not responding: start swarmlet there (`systemctl restart swarmlet`)"
                     .to_owned()
             }
         };

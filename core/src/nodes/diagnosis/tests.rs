@@ -315,8 +315,8 @@ fn a_new_leader_keeps_what_is_known_until_it_has_heard_the_node() {
     let seen = heard.observations.get_mut(&node_id(2)).unwrap();
     seen.engine = Some("it hangs".to_owned());
     let expected = [
-        "the container engine of n2 (10.0.0.2) is unavailable: it hangs; restart the engine \
-         (`systemctl restart docker`), and look for the cause with `journalctl -u docker`",
+        "the container engine of n2 (10.0.0.2) is unavailable: it hangs; restart Docker (`systemctl restart \
+         docker`), and look for the cause with `journalctl -u docker`",
     ];
     assert_eq!(problems(&mut world, &heard), expected);
     assert_eq!(problems(&mut world, &Heard::default()), expected);

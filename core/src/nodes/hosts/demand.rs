@@ -36,8 +36,8 @@ pub fn warning(state: &State, spec: &ServiceSpec) -> Option<String> {
             .any(|it| it.mode == PortMode::Host && it.published != 0);
     (always_fits && !spec.mode.is_global() && spec.one_off.is_none()).then(|| {
         format!(
-            "warning: service {} reserves nothing, so its tasks always fit and add no host: set --reserve-memory or \
-             --reserve-cpu, or deploy.resources.reservations",
+            "warning: service {} reserves no CPU or memory, so its tasks never cause a host to be added: set \
+             --reserve-memory or --reserve-cpu, or deploy.resources.reservations",
             spec.name
         )
     })
@@ -73,10 +73,10 @@ pub(crate) fn outlook(state: &State, service: &Service) -> Option<String> {
     match status(state).map(|it| (it.phase, it.capacity)) {
         Some((HostPhase::Stuck, _)) => None,
         Some((HostPhase::Growing, capacity)) => Some(format!(
-            "waits for new hosts: the group grows to {capacity}; time limits begin after that"
+            "waits for new hosts: the group grows to {capacity}; timeouts start after that"
         )),
         _ => Some(format!(
-            "waits for room; the group grows if that takes {} s",
+            "waits for capacity; the group grows if that takes {} s",
             GROW_AFTER.as_secs()
         )),
     }
@@ -114,7 +114,10 @@ pub(super) fn lasting(state: &State, group: &HostGroup, now: Timestamp) -> Optio
         .iter()
         .map(|task| task.service_name.as_str())
         .collect();
-    let cause = format!("tasks of {} lack room", Vec::from_iter(services).join(", "));
+    let cause = format!(
+        "tasks of {} need more capacity",
+        Vec::from_iter(services).join(", ")
+    );
     // If a new host cannot run the task, more hosts of the same kind cannot either.
     let is_useless = |node: &Node, task: &Task| {
         group.has(node)

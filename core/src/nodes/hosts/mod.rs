@@ -246,7 +246,7 @@ impl HostScaler {
         }
         let (name, capacity) = (&node.description.hostname, group.desired - 1);
         let reason = format!(
-            "group {} shrinks to {}: the other hosts have room for the tasks and the load of {name}",
+            "group {} shrinks to {}: the other hosts have capacity for the tasks and the load of {name}",
             group.name,
             hosts(capacity)
         );
@@ -279,12 +279,14 @@ fn grow(
     });
     let obstacle = match refusal.filter(|_| capacity > group.desired) {
         _ if demand.hosts == 0 && booting == 0 => format!(
-            "a new host of group {name} is down or cannot run the waiting tasks: see `swarmlet node ls` and their constraints"
+            "a new host of group {name} is down or cannot run the waiting tasks: compare the constraints of the \
+             tasks with `swarmlet node ls`"
         ),
         Some(error) => format!("cannot grow group {name}: {error}"),
         None if booting == 0 && capacity == group.desired => {
             format!(
-                "tasks lack room, but group {name} has its maximum of {}: raise the maximum, or reserve less",
+                "tasks need more capacity, but group {name} is at its maximum of {}: raise the maximum, or lower \
+                 the reservations",
                 hosts(group.max)
             )
         }
@@ -315,7 +317,7 @@ fn follow(
     let name = &node.description.hostname;
     if now.since(last.since) >= PATIENCE {
         return Some(group.steady(
-            &format!("{name} has not left in time: see whether its tasks can start elsewhere"),
+            &format!("{name} was not drained in time: check whether its tasks can start elsewhere"),
             now,
         ));
     }

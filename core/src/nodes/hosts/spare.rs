@@ -135,7 +135,7 @@ pub(super) fn calm(state: &State, group: &HostGroup) -> Result<(), String> {
             deploys || state.services().any(autoscale::is_suspended),
             "an update runs or is paused",
         ),
-        (demand::exists(state), "tasks wait for room"),
+        (demand::exists(state), "tasks are waiting for capacity"),
     ])
     .map_err(str::to_owned)
 }
@@ -243,7 +243,7 @@ fn is_free(state: &State, group: &HostGroup, node: &Node) -> Result<(), String> 
         (is_protected, "is protected from scaling in"),
         (has_volume, "has a volume"),
         (is_unknown, "has not reported its volumes"),
-        (has_path, "may have a path to which tasks write"),
+        (has_path, "may have a bind mount that tasks write to"),
         (
             node.spec.labels.contains_key(KEEP),
             "has the label swarmlet.keep",

@@ -113,7 +113,7 @@ fn the_group_grows_once_by_what_the_tasks_need() {
     assert!(case.waits() && case.order().is_none());
     assert_eq!(
         case.run(10),
-        "group g grows to 4 hosts: tasks of web lack room"
+        "group g grows to 4 hosts: tasks of web need more capacity"
     );
     assert_eq!(case.order(), Some(Order::Grow(4)));
     case.group.desired = 4;
@@ -282,7 +282,7 @@ fn a_host_that_is_needed_stays_with_a_reason() {
                 }),
             )
         }),
-        ("to which tasks write", |it| {
+        ("that tasks write to", |it| {
             it.create(
                 3,
                 0,

@@ -150,7 +150,7 @@ impl<'a> Seats<'a> {
             return None;
         }
         let old = self.weakest(&holders, Some(new))?;
-        let reason = format!("{} takes its seat", new.description.hostname);
+        let reason = format!("{} replaces it as a manager", new.description.hostname);
         Some((raft_id(old)?, set_role(old, Role::Worker, &reason)))
     }
 
@@ -177,7 +177,7 @@ impl<'a> Seats<'a> {
         }
         let since = node.lifecycle.role_changed_at.unwrap_or(node.created_at);
         (self.now.since(since) >= limit).then_some(
-            "it has not become a voter in time: see its log, and run `swarmlet doctor` there",
+            "it has not become a voter in time: on that node, check the log and run `swarmlet doctor`",
         )
     }
 
@@ -284,7 +284,7 @@ impl<'a> Seats<'a> {
             set_role(
                 old,
                 Role::Worker,
-                &format!("{cause}, and no node can take its seat"),
+                &format!("{cause}, and no node can replace it as a manager"),
             )
         })
     }

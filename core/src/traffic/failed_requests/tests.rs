@@ -291,8 +291,8 @@ fn a_rejected_version_fails_again_and_excuses_no_other() {
             .split_once(". Correct")
             .unwrap()
             .0,
-        "service web is down: to get it back, run `swarmlet service rollback web`. Cause: service update paused: \
-         update paused due to 5xx or invalid answers to 100 of 100 requests (the old version: 0 of 125)"
+        "service web is down: to recover it, run `swarmlet service rollback web`. Cause: service update paused: \
+         update paused due to 5xx or invalid responses to 100 of 100 requests (the old version: 0 of 125)"
     );
     site.rate = 0;
     site.run(300);
@@ -453,7 +453,7 @@ fn an_avoided_task_is_a_finding_until_no_balancer_has_named_it_for_a_while() {
     let report = [(task.id.clone(), OutlierReason::Silent)].into();
     site.outliers.insert(task.node.clone().unwrap(), report);
     site.run(1);
-    let expected = [format!("task {} is avoided: does not answer", task.name())];
+    let expected = [format!("task {} is avoided: not responding", task.name())];
     assert_eq!(found(&site), expected);
     site.outliers.clear();
     site.rounds = Rounds::default();

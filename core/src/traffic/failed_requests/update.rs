@@ -100,8 +100,9 @@ impl<'a> Update<'a> {
         let has_failed = is_broken(new) && history.keeps_failing() && !history.answers_well();
         (has_failed && !service.is_held()).then(|| {
             let cause = format!(
-                "5xx or invalid answers to {new} requests (the old version: {old}). Correct the new version, or turn \
-                 this check off for the service with --update-fail-on-5xx=false (x-update-fail-on-5xx in a stack)"
+                "5xx or invalid responses to {new} requests (the old version: {old}). Correct the new version, or \
+                 turn this check off for the service with --update-fail-on-5xx=false (x-update-fail-on-5xx in a \
+                 stack)"
             );
             fail_update(state, service, &cause)
         })

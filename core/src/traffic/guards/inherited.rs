@@ -13,8 +13,8 @@ pub fn opened<'a>(
 ) -> Vec<String> {
     let warning = |(spec, port, guard): Loss<'_>| {
         format!(
-            "port {} of service {} loses the guard {}, which came from another route: \
-             to keep it, give that option to every route of the name, first to /",
+            "port {} of service {} loses the guard {}, which came from another route: to keep it, set that option \
+             on every route of the host name, starting with /",
             port.describe(),
             spec.name,
             guard.key
@@ -46,9 +46,9 @@ pub fn check_removal<'a>(
         return Ok(());
     };
     Err(format!(
-        "port {} of service {} has the guard {} only from a service that would be removed, and would become public: \
-         first give that port the guard, or remove service {}. To make it public, use --allow-unguarded (swarmlet 0.4), \
-         or remove the guard from its route first",
+        "port {} of service {} would become public, because it inherits the guard {} from a service that would be \
+         removed: first set the guard on that port, or remove service {}; to make it public, pass --allow-unguarded \
+         (swarmlet 0.4), or remove the guard from its route first",
         port.describe(),
         spec.name,
         guard.key,
@@ -71,8 +71,8 @@ pub fn gap<'a>(
             .find(|(spec, ..)| spec.name == late.name)
     })?;
     Some(format!(
-        "port {} of service {} has the guard {} only from a route that goes, and would be public until its service \
-         is updated: first deploy the guard on that port, then the other changes",
+        "port {} of service {} inherits the guard {} from a route that is being removed, and would be public until \
+         its service is updated: first deploy the guard on that port, then the other changes",
         port.describe(),
         spec.name,
         guard.key

@@ -63,7 +63,7 @@ pub(crate) fn admit(
         let obstacle = if node.runtime != RuntimeKind::Docker {
             "runs tasks as processes, whose ports stay open: use the runtime docker"
         } else if node.relay_port == 0 && up().count() > 1 {
-            "has no container network to replace them: run `swarmlet doctor` there"
+            "has no container network to replace them: check that node with `swarmlet doctor`"
         } else {
             continue;
         };
@@ -98,8 +98,8 @@ pub(crate) fn still_open(state: &State, service: &Service) -> Option<String> {
         .any(|(task, node)| task.is_member() && !exposed(&service.spec, task, node).is_empty());
     is_open.then(|| {
         format!(
-            "old tasks of service {} still answer on their task ports, past its guard: \
-             deploy a version that works. A rollback would remove the guard",
+            "old tasks of service {} are still reachable on their task ports, bypassing its guard: deploy a version \
+             that works. A rollback would remove the guard",
             service.spec.name
         )
     })
@@ -114,8 +114,8 @@ pub fn check_paths(spec: &ServiceSpec, all: &[&ServiceSpec]) -> Result<(), Strin
         for (owner, root) in siblings(port, all).filter(|(_, it)| it.options.prefix().is_empty()) {
             if let Some(guard) = lacking(port, root) {
                 return Err(format!(
-                    "{guard} guards whole names, not only the path {}: give port {} of service {} the guard first, or \
-                     publish the path under another name",
+                    "{guard} applies to whole host names, not only to the path {}: give port {} of service {} the \
+                     guard first, or publish the path under another name",
                     port.options.prefix(),
                     root.describe(),
                     owner.name
@@ -255,7 +255,7 @@ fn forgeable(spec: &ServiceSpec) -> Option<String> {
         Some((port, trusted.find(|it| it.prefix() == 0)?))
     })?;
     Some(format!(
-        "port {} of service {} trusts {all} as a proxy, so any client can pass its guard allow: name only the \
+        "port {} of service {} trusts {all} as a proxy, so any client can bypass its IP allowlist: specify only the \
          networks of your proxies",
         port.describe(),
         spec.name
@@ -267,8 +267,8 @@ fn delayed(state: &State, spec: &ServiceSpec) -> Option<String> {
     let is_first = guarded(before).next().is_none() && guarded(spec).next().is_some();
     (is_first && spec.release.percent().is_some()).then(|| {
         format!(
-            "the old tasks of service {} keep their task ports, past the new guard, \
-             until the release has ended",
+            "the old tasks of service {} keep their task ports open, bypassing the new guard, until the canary or \
+             blue-green update has finished",
             spec.name
         )
     })

@@ -26,7 +26,7 @@ pub fn passwords(content: &Content) -> Result<Vec<&str>, String> {
         match line.split_once(':') {
             _ if line.is_empty() || line.starts_with('#') => {}
             None | Some(("", _) | (_, "")) => {
-                return Err(format!("line {number} lacks a user or a password"));
+                return Err(format!("line {number} is missing a user or a password"));
             }
             Some((_, password)) if HASHES.iter().any(|it| password.starts_with(it)) => {
                 return Err(format!("line {number} has a hash instead of the password"));

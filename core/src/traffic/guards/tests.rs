@@ -200,7 +200,7 @@ fn each_way_around_a_guard_gets_one_warning() {
         (
             "web",
             &["a.test/ allow=::1 trust-proxy=::/0"],
-            Some("any client can pass"),
+            Some("any client can bypass"),
         ),
     ] {
         let found = warnings(&state, &site(name, routes));
@@ -236,7 +236,7 @@ fn options_are_refused_where_they_cannot_work() {
     assert!(refusal(&guarded, |it| it.runtime = RuntimeKind::Process).contains("as processes"));
     assert!(refusal(&guarded, |it| it.schema = 2).contains("`allow` of a port needs a newer"));
     for (route, expected) in [
-        ("a.test/admin allow=::1", "guards whole names"),
+        ("a.test/admin allow=::1", "applies to whole host names"),
         ("b.test/ redirect-to=c.test", "not a name of this port"),
         ("b.test/x redirect-to=b.test", "applies to whole names"),
     ] {
@@ -259,8 +259,11 @@ fn passwords_are_read_as_editors_save_them() {
             "\u{feff}# staff\r\nann:a:b c \r\n\r\nbö:é\rcy:$x",
             Ok(vec!["ann:a:b c", "bö:é", "cy:$x"]),
         ),
-        ("ann:a\nsecret", Err("line 2 lacks a user or a password")),
-        ("ann:", Err("line 1 lacks a user or a password")),
+        (
+            "ann:a\nsecret",
+            Err("line 2 is missing a user or a password"),
+        ),
+        ("ann:", Err("line 1 is missing a user or a password")),
         (
             "ann:$apr1$x",
             Err("line 1 has a hash instead of the password"),

@@ -15,8 +15,8 @@ use crate::model::{
 use crate::testing::{World, ingress, node_id, observed, service_id, spec};
 
 /// What to do if a network is full.
-const LARGER: &str = "create a larger network, and move services to it with swarmlet service update --network-add NEW \
-                      --network-rm small";
+const LARGER: &str = "create a larger network, and move services to it with `swarmlet service update --network-add \
+                      NEW --network-rm small SERVICE`";
 
 /// A cluster whose nodes have a container network.
 fn world(nodes: u8) -> World {
@@ -259,12 +259,12 @@ fn without_a_free_subnet_only_services_that_name_a_network_are_refused() {
     assert_eq!(addresses(&tasks), [""; 0]);
     assert_eq!(
         world.refusal(create(2, on(&["back"], "db", 1))),
-        "network back not found: create it with swarmlet network create back"
+        "network back not found: create it with `swarmlet network create back`"
     );
     assert_eq!(
         world.refusal(network("back", None)),
-        "no free subnet in the address pool 10.208.0.0/12: name one with --subnet, or choose another pool \
-         with `swarmlet cluster update --default-addr-pool`"
+        "no free subnet in the address pool 10.208.0.0/12: pass --subnet; to use another pool, run `swarmlet \
+         cluster update --default-addr-pool CIDR`"
     );
     world.ok(network("back", Some("192.168.5.0/24")));
     world.ok(create(2, on(&["back"], "db", 1)));
@@ -312,7 +312,7 @@ fn a_network_in_use_stays() {
     world.ok(network("back", None));
     assert_eq!(
         world.refusal(create(1, on(&["front"], "web", 1))),
-        "network front not found: create it with swarmlet network create front"
+        "network front not found: create it with `swarmlet network create front`"
     );
     world.ok(create(1, on(&["back"], "db", 1)));
     let id = |world: &World, name| world.state.network_named(name).unwrap().id.clone();

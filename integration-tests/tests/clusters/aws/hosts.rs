@@ -39,7 +39,7 @@ fn three_hosts_become_five_and_three_again_without_a_failed_request() {
     let told = fleet.run(0, enable).stderr;
     assert!(
         told.contains("between 3 and 5 hosts")
-            && told.contains("service free reserves nothing")
+            && told.contains("service free reserves no CPU or memory")
             && !told.contains("web"),
         "{told}"
     );
@@ -85,7 +85,7 @@ fn three_hosts_become_five_and_three_again_without_a_failed_request() {
     let events = fleet.ok(0, "events --filter type=cluster");
     eprintln!("{}{}{events}", scaled.stdout, scaled.stderr);
     assert!(
-        events.contains("grows to 5 hosts: tasks of web lack room")
+        events.contains("grows to 5 hosts: tasks of web need more capacity")
             && events.contains("shrinks to 3 hosts")
     );
     noted("requests, none failed", &balancer.answered.to_string());

@@ -83,7 +83,7 @@ fn six_instances_join_by_one_line_and_all_are_replaced_without_a_failed_request(
     eprintln!("{}{}{events}", listed.stdout, listed.stderr);
     assert!(
         events.contains(&format!("it replaces {id}: EC2 interrupts"))
-            && !events.contains("no node can take")
+            && !events.contains("no node can replace")
     );
     [0, 1, 2, 3, 4, 6]
         .into_iter()

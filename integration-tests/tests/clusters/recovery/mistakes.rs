@@ -171,14 +171,14 @@ fn a_port_stays_closed(shop: &Shop) -> Result<()> {
 
 fn the_database_has_a_wrong_name(shop: &Shop) -> Result<()> {
     let edit = "s/DATABASE: shop/DATABASE: sohp/";
-    deploy_wrong(shop, edit, "5xx or invalid answers")?;
+    deploy_wrong(shop, edit, "5xx or invalid responses")?;
     says(
         shop,
         "swarmlet doctor --format json || :",
         "\"Outage\":true",
     )?;
     says(shop, "swarmlet service ls", "most requests get 5xx")?;
-    let error = deploy_wrong(shop, edit, "5xx or invalid answers")?;
+    let error = deploy_wrong(shop, edit, "5xx or invalid responses")?;
     follow(shop, &error, "rollback")?;
     shop.ok("! (swarmlet doctor || :) | grep outage").map(drop)
 }
@@ -255,7 +255,7 @@ fn the_destination_is_gone(shop: &Shop) -> Result<()> {
     let error = shop.refused("swarmlet cluster backups run", "is not mounted")?;
     shop.ok("test -z \"$(ls disk)\"; mount -t tmpfs tmpfs disk")?;
     follow(shop, &error, "backups run")?;
-    says(shop, "swarmlet doctor || :", "has lost set")?;
+    says(shop, "swarmlet doctor || :", "has lost backup set")?;
     shop.ok(&format!(
         "{RESTORE}; swarmlet cluster update --backup-to none; umount disk"
     ))

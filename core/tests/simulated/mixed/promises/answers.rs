@@ -22,7 +22,7 @@ impl Watch for AnswersDecide {
             let (old, new): (Vec<&Task>, Vec<&Task>) =
                 (tasks().filter(fails)).partition(|task| service.is_outdated(task));
             let name = service.spec.name.clone();
-            if status.message.contains("5xx or invalid answers") && new.is_empty() {
+            if status.message.contains("5xx or invalid responses") && new.is_empty() {
                 breaches.push(Breach::new("no sound version fails for its answers", name));
                 continue;
             }
