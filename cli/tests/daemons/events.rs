@@ -74,7 +74,7 @@ fn slow_a_client_sees_each_event_once_whichever_manager_answers() {
     let elected = follower.waits_for("\"leader.new\":\"true\"");
     assert!(elected.contains("\"leader.old\":\"false\""), "{elected}");
     assert!(
-        elected.contains("\"Reason\":\"it leads the managers since term "),
+        elected.contains("\"Reason\":\"it became the leader in term "),
         "{elected}"
     );
     let lost = follower.waits_for("\"state.new\":\"down\"");

@@ -128,7 +128,7 @@ fn sets_expire_only_after_a_success_and_failures_are_shown() {
     assert!(!aws.account().bucket("shop").objects.contains_key(name));
     let found = doctor();
     assert!(
-        found.contains("the last complete set") && !found.contains("attempt failed"),
+        found.contains("the last complete backup set") && !found.contains("attempt failed"),
         "{found}"
     );
 
@@ -280,8 +280,8 @@ fn an_emptied_bucket_gets_the_new_set_and_the_loss_stays_a_finding() {
     aws.account().bucket("shop").objects.clear();
     wait_until("the finding", || match doctor() {
         found
-            if found.contains("s3://shop has lost set")
-                && !found.contains("the last complete set") =>
+            if found.contains("s3://shop has lost backup set")
+                && !found.contains("the last complete backup set") =>
         {
             Ok(())
         }

@@ -43,7 +43,7 @@ pub enum NoTask {
         state: NodeState,
     },
     /// Files that are copied now might miss the data that the operation takes.
-    #[error("the {kind} of volume {volume} has not ended: try again afterwards")]
+    #[error("the {kind} of volume {volume} is still in progress: try again when it has finished")]
     Busy {
         /// The operation.
         kind: OperationKind,

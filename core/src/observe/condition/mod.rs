@@ -291,7 +291,7 @@ fn advice(word: Word, service: &Service, detail: &str) -> Option<String> {
         Word::CrashLoop | Word::Unhealthy | Word::Restarting => logs,
         Word::Failing => service.failing_advice(),
         Word::Rejected => format!(
-            "correct the service; `swarmlet service ps --no-trunc {name}` shows each attempt"
+            "fix the service; to see each attempt, run `swarmlet service ps --no-trunc {name}`"
         ),
         Word::NoNode => format!(
             "compare `swarmlet service inspect --pretty {name}` with `swarmlet node inspect --pretty NODE`"

@@ -149,13 +149,13 @@ fn jobs_count_their_current_run() {
 fn a_crash_loop_lasts_until_a_task_is_stable() {
     let mut world = running(1, |_| {});
     end(&mut world, TaskState::Failed);
-    check(&world, "0/1 restarting: web.1 ended: boom");
+    check(&world, "0/1 restarting: web.1 exited: boom");
     restart(&mut world);
     check(&world, "1/1 running: web.1 failed in the last minute: boom");
     end(&mut world, TaskState::Complete);
     check(
         &world,
-        "0/1 crash-loop: web.1 ended 2 times in a row: exit code 0",
+        "0/1 crash-loop: web.1 exited 2 times in a row: exit code 0",
     );
     restart(&mut world);
     check(&world, "1/1 crash-loop…");
@@ -251,7 +251,7 @@ fn pending_tasks_lack_a_node_or_a_dependency() {
     });
     check(
         &dependant,
-        "0/1 waiting: service db must be healthy first, and does not exist",
+        "0/1 waiting: service db must be healthy first, but it does not exist",
     );
 }
 

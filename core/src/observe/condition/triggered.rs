@@ -31,7 +31,7 @@ pub(super) fn detail(service: &Service, cause: Option<String>, now: Timestamp) -
     let mut parts = Vec::from_iter(cause);
     if let Some(run) = runs.active() {
         parts.push(format!("{run} ({})", time(run.started_at)));
-        parts.extend((run.skipped > 0).then(|| format!("due times skipped: {}", run.skipped)));
+        parts.extend((run.skipped > 0).then(|| format!("scheduled runs skipped: {}", run.skipped)));
     }
     match runs.standing_failure().or(runs.last_result()) {
         Some(run) => parts.push(format!("last: {run} ({})", time(run.started_at))),

@@ -123,11 +123,11 @@ fn restarts(name: &str, failures: u32, last: Option<&Task>) -> (Word, String) {
     if last.is_some_and(|last| last.status.state == TaskState::Rejected) {
         (Word::Rejected, format!("{name}{cause}"))
     } else if failures < LOOP_FAILURES {
-        (Word::Restarting, format!("{name} ended{cause}"))
+        (Word::Restarting, format!("{name} exited{cause}"))
     } else {
         (
             Word::CrashLoop,
-            format!("{name} ended {failures} times in a row{cause}"),
+            format!("{name} exited {failures} times in a row{cause}"),
         )
     }
 }

@@ -28,7 +28,7 @@ pub(super) fn elected(before: Option<&Leader>, after: &Leader) -> Draft {
     Draft::new(Action::Update)
         .with("leader.old", &led_before)
         .with("leader.new", &true)
-        .because(format!("it leads the managers since term {}", after.term))
+        .because(format!("it became the leader in term {}", after.term))
 }
 
 /// One event for all new values, and one for each problem that was found or solved.

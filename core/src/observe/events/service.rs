@@ -56,7 +56,10 @@ fn reason(before: &Service, after: &Service) -> String {
             return run.to_string();
         }
         if known.is_some_and(|known| known.skipped != run.skipped) {
-            return format!("a due time was skipped: run {} has not ended", run.number);
+            return format!(
+                "a scheduled run was skipped: run {} is still active",
+                run.number
+            );
         }
     }
     let text = match (before.rebalance, after.rebalance) {

@@ -305,7 +305,7 @@ fn a_leader_records_itself_once() {
     let command = leader::record(&world.state, 9, 3).unwrap();
     assert_eq!(
         events(&mut world, vec![command.clone()]),
-        ["node update n2 (leader.old=false, leader.new=true): it leads the managers since term 3"]
+        ["node update n2 (leader.old=false, leader.new=true): it became the leader in term 3"]
     );
     assert_eq!(events(&mut world, vec![command]), [""; 0]);
     assert_eq!(leader::record(&world.state, 9, 3), None);
@@ -318,7 +318,7 @@ fn a_leader_records_itself_once() {
     let again = leader::record(&world.state, 9, 4).unwrap();
     assert_eq!(
         events(&mut world, vec![again]),
-        ["node update n2 (leader.old=true, leader.new=true): it leads the managers since term 4"]
+        ["node update n2 (leader.old=true, leader.new=true): it became the leader in term 4"]
     );
     assert_eq!(world.state.leader().unwrap().node, node_id(2));
 }

@@ -69,7 +69,7 @@ fn group(state: &State, now: Timestamp) -> Option<Finding> {
             .of(
                 "hosts",
                 &scaling.reason,
-                "remove the cause; the leader tries again",
+                "fix the cause; the leader retries automatically",
             )
             .posted("scaling-failed", "hosts", Some(scaling.since)),
         _ => Ok.of("hosts", &scaling.reason, ""),

@@ -90,7 +90,8 @@ fn shrunk(volume: &Volume) -> Option<Finding> {
     let found = Warning.of(
         BACKUPS,
         format!("the last backup of volume {name} has shrunk from {before} to {bytes} bytes"),
-        "check the data and the dump command; if nothing is missing, delete the larger sets of `swarmlet cluster backups ls`",
+        "check the data and the dump command; if nothing is missing, delete the larger backup sets listed by \
+         `swarmlet cluster backups ls`",
     );
     let found = found.posted("backup-shrunk", &format!("volume {name}"), Some(backup.at));
     Some(found.numbered(before))
@@ -101,10 +102,13 @@ fn age(schedule: &BackupSchedule, now: Timestamp) -> Finding {
     let age = |time| ago(now.since(time)).to_lowercase();
     let text = match &schedule.last_good {
         Some(_) if schedule.missing_set().is_some() => {
-            format!("{place} lacks its last complete set")
+            format!("{place} is missing its last complete backup set")
         }
-        Some(good) => format!("the last complete set in {place} is {} old", age(good.set)),
-        None => format!("{place} has no complete set yet"),
+        Some(good) => format!(
+            "the last complete backup set in {place} is {} old",
+            age(good.set)
+        ),
+        None => format!("{place} has no complete backup set yet"),
     };
     if !schedule.is_overdue(now) {
         return FindingLevel::Ok.of(BACKUPS, text, "");
@@ -117,7 +121,7 @@ fn age(schedule: &BackupSchedule, now: Timestamp) -> Finding {
     let found = Warning.of(
         BACKUPS,
         format!("backups are overdue: {text}"),
-        "`swarmlet volume ls` shows which volume is late, and `swarmlet cluster backups run` what fails",
+        "to find the overdue volume, run `swarmlet volume ls`; to see the error, run `swarmlet cluster backups run`",
     );
     found.posted("backup-overdue", "cluster", from)
 }
@@ -128,22 +132,23 @@ fn lost(schedule: &BackupSchedule, now: Timestamp) -> Option<Finding> {
     let set = backup_sets::time_name(loss.set);
     let (text, remedy) = if let Some(mount) = &loss.unmounted {
         (
-            format!("{mount} is not mounted on the leader, so {place} lacks set {set}, and gets no new one"),
+            format!("{mount} is not mounted on the leader, so backup set {set} is missing from {place}, and no new \
+                     backups are written"),
             "mount it again; to write to the leader's own disk instead, run `swarmlet cluster update --backup-accept-unmounted`".to_owned(),
         )
     } else {
         let part = if loss.is_partial { "a part of " } else { "" };
         let cause = if place.is_bucket() {
-            "check the bucket's lifecycle rules, and who deletes there"
+            "check the bucket's lifecycle rules, and who can delete its objects"
         } else {
-            "check who deletes there, and that all managers have the same directory"
+            "check what deletes files there, and that all managers have the same directory"
         };
         let end = match loss.ends_at {
-            Some(end) => format!("this warning ends at {end}, or with {ACCEPT}"),
-            None => "then make a new set with `swarmlet cluster backups run`".to_owned(),
+            Some(end) => format!("to clear this warning before {end}, run {ACCEPT}"),
+            None => "then create a new backup set with `swarmlet cluster backups run`".to_owned(),
         };
         (
-            format!("{place} has lost {part}set {set}"),
+            format!("{place} has lost {part}backup set {set}"),
             format!("{cause}; {end}"),
         )
     };
@@ -168,7 +173,7 @@ fn failing(schedule: &BackupSchedule) -> Option<Finding> {
             "{attempts} failed, last at {}: {}",
             failure.at, failure.reason
         ),
-        "remove the cause, then run `swarmlet cluster backups run`",
+        "fix the cause, then run `swarmlet cluster backups run`",
     );
     Some(found.posted(BACKUP, "cluster", None))
 }

@@ -170,7 +170,7 @@ fn certificate(state: &State, name: &str, now: Timestamp) -> Option<Finding> {
     let found = FindingLevel::Warning.of(
         "certificates",
         text,
-        "remove the cause; the leader tries again",
+        "fix the cause; the leader retries automatically",
     );
     Some(found.posted(CERTIFICATE, name, Some(now)))
 }
@@ -182,11 +182,11 @@ fn delivery(notifier: &Notifier) -> Option<Finding> {
         (true, _) => FindingLevel::Warning.of(
             "notify",
             format!("{} could not be delivered", counted(lost, "notification")),
-            "read `swarmlet events`; the next notification ends this warning",
+            "read `swarmlet events`; the next delivered notification clears this warning",
         ),
         (false, _) => FindingLevel::Problem.of(
             "notify",
-            format!("notifications are not delivered ({waiting} waiting, {lost} given up): {error}"),
+            format!("notifications are not delivered ({waiting} waiting, {lost} dropped): {error}"),
             "repair the receiver or set another URL, then run `swarmlet cluster update --notify-test`",
         ),
     })
@@ -198,7 +198,7 @@ fn ping(notifier: &Notifier) -> Option<Finding> {
         error => FindingLevel::Warning.of(
             "notify",
             format!("the last ping was not delivered: {error}"),
-            "repair the receiver, or set another URL with `swarmlet cluster update --notify-ping`",
+            "repair the receiver, or set another URL with `swarmlet cluster update --notify-ping URL`",
         ),
     })
 }

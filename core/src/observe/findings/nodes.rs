@@ -80,7 +80,9 @@ pub(super) fn absent(node: &Node) -> Option<Finding> {
     let from = (status.state == NodeState::Down && !is_planned).then_some(status.since);
     let host = &node.description.hostname;
     let removal = match node.spec.role {
-        Role::Manager => format!("`swarmlet node demote {host}`, then `swarmlet node rm {host}`"),
+        Role::Manager => {
+            format!("`swarmlet node demote {host}`; then run `swarmlet node rm {host}`")
+        }
         Role::Worker => format!("`swarmlet node rm {host}`"),
     };
     let found = Problem.of(
@@ -91,7 +93,7 @@ pub(super) fn absent(node: &Node) -> Option<Finding> {
             status.state,
             status.message
         ),
-        &format!("start the host and its daemon, or remove the node: {removal}"),
+        &format!("start the host and its daemon; to remove the node instead, run {removal}"),
     );
     let found = found.posted(NODE, host, from);
     Some(found.numbered(status.since.0))
@@ -104,7 +106,8 @@ fn second_writers<'a>(state: &'a State, node: &'a Node) -> impl Iterator<Item = 
     abandoned.map(|task| {
         let (at, name) = (diagnosis::place(node), task.name());
         let text = format!(
-            "task {name} was given up while {at} was unreachable, and that host answers again: {} may have two writers",
+            "task {name} was abandoned while {at} was unreachable, and that host is reachable again: {} may have \
+             two writers",
             task.shared_data_name()
         );
         let found = Problem.of("writers", text, &fencing_advice(state, node));
@@ -125,7 +128,9 @@ fn network(node: &Node) -> Option<Finding> {
             let at = diagnosis::place(node);
             Warning.of(
                 "network",
-                format!("the containers on {at} do not reach all others by name: {problem}"),
+                format!(
+                    "the containers on {at} cannot reach all other containers by name: {problem}"
+                ),
                 "solve the problem, then restart the daemon (systemctl restart swarmlet)",
             )
         },

@@ -37,7 +37,7 @@ pub(super) fn closed(state: &State, service: &Service, now: Timestamp) -> Vec<Fi
     let finding = |(cause, (count, is_broken))| {
         let found = format!("{} of service {name}: {cause}", counted(count, "task"));
         let remedy = format!(
-            "publish the port on which the program listens, or correct the program (swarmlet service logs {name})"
+            "publish the port on which the program listens, or fix the program; read `swarmlet service logs {name}`"
         );
         let level = if is_broken { Problem } else { Warning };
         Finding {
@@ -80,10 +80,11 @@ pub(super) fn private(state: &State, service: &Service) -> Vec<Finding> {
             task.container_name(),
             host.hostname
         );
-        let replace = format!("replace its tasks: swarmlet service update --force {name}");
+        let replace = format!("replace its tasks with `swarmlet service update --force {name}`");
         let remedy = match host.runtime {
             RuntimeKind::Docker if service.is_outdated(task) => format!(
-                "let its update end, after any promotion and --update-bake: see swarmlet service ps {name}"
+                "wait for its update to finish, including any promotion and --update-bake; see `swarmlet service ps \
+                 {name}`"
             ),
             RuntimeKind::Docker if is_upgraded => replace,
             RuntimeKind::Docker => format!("upgrade all nodes, then {replace}"),
@@ -108,7 +109,7 @@ pub(super) fn private(state: &State, service: &Service) -> Vec<Finding> {
             hosts.join(", ")
         );
         let remedy =
-            "these ports need the container network: run `swarmlet doctor` on the named hosts";
+            "these ports need the container network: on those hosts, run `swarmlet doctor`";
         findings.push(Warning.of("private", found, remedy));
     }
     findings

@@ -28,7 +28,7 @@ pub(super) fn avoided(state: &State, service: &Service) -> Vec<Finding> {
     let found = service.failed_requests.avoided.iter().filter_map(|avoided| {
         let task = state.task(&avoided.task).filter(|task| task.is_member())?.name();
         let remedy = format!(
-            "read `swarmlet service logs {}`; `swarmlet service update --force {name}` replaces the tasks",
+            "read `swarmlet service logs {}`; to replace the tasks, run `swarmlet service update --force {name}`",
             avoided.task
         );
         let found = Warning.of("services", format!("task {task} is {avoided}"), &remedy);

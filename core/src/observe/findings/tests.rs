@@ -244,7 +244,7 @@ fn backups_that_hang_fail_or_leave_a_volume_out_are_found() {
     check(
         &world,
         121,
-        &["backup-overdue: backups are overdue: s3://shop has no complete set"],
+        &["backup-overdue: backups are overdue: s3://shop has no complete backup set"],
     );
     edit(&mut world, |it, now| it.fail(now, "denied", now));
     check(&world, 0, &["Warning: 1 attempt failed"]);
@@ -263,6 +263,6 @@ fn backups_that_hang_fail_or_leave_a_volume_out_are_found() {
     check(
         &world,
         30,
-        &["Warning: backups are overdue: the last complete set in s3://shop is 2 hours old"],
+        &["Warning: backups are overdue: the last complete backup set in s3://shop is 2 hours old"],
     );
 }

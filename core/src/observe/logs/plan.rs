@@ -229,7 +229,7 @@ fn add_balancer(plan: &mut Plan, node: &Node) {
                 pid: 0,
             });
         }
-        _ => "its version of swarmlet keeps no requests: upgrade it".to_owned(),
+        _ => "its version of swarmlet does not record requests: upgrade it".to_owned(),
     };
     plan.missing.insert(Missing::Node {
         name: node_name(node),

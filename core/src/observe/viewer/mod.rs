@@ -155,7 +155,7 @@ mod tests {
     fn own_texts_stay_and_quotes_are_hidden() {
         let names = Names(["web", "host2"].into());
         for own in [
-            "web: crash-loop: web.1 ended 3 times in a row: task: non-zero exit (137)",
+            "web: crash-loop: web.1 exited 3 times in a row: task: non-zero exit (137)",
             "read `swarmlet service logs web`, then deploy a corrected version",
             "no suitable node (insufficient resources on 3 nodes); next: Wed 2026-12-30 12:38 UTC",
             "replaces task 1lwx7fufuca9m12r9jixnra6e: its node host2 is down",
