@@ -244,7 +244,7 @@ fn check_flags_agree() {
     );
     assert_eq!(
         check(&["--check-rise=1"]),
-        Err("there is no check to time: name one with --check-http or --check-tcp".to_owned())
+        Err("these settings need a check: pass --check-http or --check-tcp".to_owned())
     );
     assert_eq!(
         check(&["--no-check", "--check-rise=1"]),

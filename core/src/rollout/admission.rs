@@ -141,7 +141,7 @@ fn not_of_a_task(state: &State, port: &PortSpec) -> Result<(), InvalidSpec> {
         }
         if number == *probe_port {
             return Err(InvalidSpec(format!(
-                "port {number} cannot be published: node {hostname} answers the probes of other nodes on it: choose \
+                "port {number} cannot be published: node {hostname} uses it for probes from other nodes: choose \
                  another published port"
             )));
         }

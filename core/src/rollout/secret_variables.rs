@@ -56,8 +56,9 @@ pub fn warnings(spec: &ServiceSpec) -> impl Iterator<Item = String> {
     });
     let variables = suspects.map(|(_, entry)| {
         format!(
-            "warning: variable {} of service {} is plain text, and gets no secret: write {{{{secret \"NAME\"}}}}, and no \
-             unknown placeholder; a value that was deployed as text stays text until you change it",
+            "warning: variable {} of service {} is treated as plain text, so no secret is inserted: write \
+             {{{{secret \"NAME\"}}}}, and remove unknown placeholders; a value that was deployed as text stays text \
+             until you change it",
             name(entry),
             spec.name
         )
@@ -84,9 +85,9 @@ pub fn stays_text(
         _ => "",
     };
     Some(format!(
-        "warning: {{{{secret {name:?}}}}} in {place} stays text, and the program gets no secret: {first}let a shell read \
-         the file, as in sh -c 'exec PROGRAM \"$(cat {path})\"', with the image's entrypoint before \
-         PROGRAM. In a Compose file, write $$ for $"
+        "warning: {{{{secret {name:?}}}}} in {place} is not expanded, so the program does not get the secret: \
+         {first}let a shell read the file, as in sh -c 'exec PROGRAM \"$(cat {path})\"', with the image's \
+         entrypoint before PROGRAM. In a Compose file, write $$ for $"
     ))
 }
 
@@ -125,8 +126,8 @@ fn in_labels(spec: &ServiceSpec) -> BTreeSet<String> {
     let warnings = labels.chain(&spec.labels).filter_map(|(key, value)| {
         let placeholder = format!("{{{{secret {:?}}}}}", asked_secret(value)?);
         Some(format!(
-            "warning: {placeholder} in label {key} of service {} stays text, because labels cannot contain secrets: use \
-             a variable, as in NAME={placeholder}",
+            "warning: {placeholder} in label {key} of service {} is not expanded, because labels cannot contain \
+             secrets: use a variable, as in NAME={placeholder}",
             spec.name
         ))
     });

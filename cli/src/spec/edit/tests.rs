@@ -183,7 +183,7 @@ fn ports_are_removed_as_they_are_shown() {
     };
     assert_eq!(
         refused(&["-p=80:8080", "-p=8081:80", "i"], "80"),
-        "port 80 is ambiguous: the service publishes 8081:80/tcp and 80:8080/tcp: name one of them"
+        "port 80 is ambiguous: the service publishes 8081:80/tcp and 80:8080/tcp: specify one of them"
     );
     assert_eq!(
         refused(&before, "82"),

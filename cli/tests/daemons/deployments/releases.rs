@@ -41,7 +41,7 @@ fn slow_a_canary_that_hangs_is_taken_back() {
         "service update --detach --env-add V={} --update-canary 50% --update-warm-up 0s --update-monitor 1s ng",
         cluster.data(0).display()
     ));
-    assert_has(&said.stderr, &["sees no HTTP statuses", "`path=/`"]);
+    assert_has(&said.stderr, &["cannot see HTTP status codes", "`path=/`"]);
     wait_until("the canary", || shows("50 % of connections"));
     for pid in cluster.processes(0) {
         if !old.contains(&pid) {
@@ -57,6 +57,6 @@ fn slow_a_canary_that_hangs_is_taken_back() {
                 .unwrap();
             clients.push(client);
         }
-        shows("the new version does not answer")
+        shows("the new version does not respond to")
     });
 }

@@ -29,8 +29,8 @@ use crate::verdict::is_one_time;
 pub enum NoRollback {
     /// The stack does not exist, or was never deployed as a whole.
     #[error(
-        "stack {0} has no deployments: `swarmlet stack ls` lists the stacks. After `docker stack deploy`, use \
-         `swarmlet service rollback`"
+        "stack {0} has no deployments: check the name with `swarmlet stack ls`; if it was deployed with `docker \
+         stack deploy`, run `swarmlet service rollback SERVICE`"
     )]
     NoHistory(String),
     /// No deployment has succeeded.
@@ -38,24 +38,25 @@ pub enum NoRollback {
     NoSuccess(String),
     /// All earlier successes are what runs now, or were rolled back.
     #[error(
-        "stack {0} has no earlier success that differs from what runs now: choose a deployment of `swarmlet stack \
-         history {0}` with --to"
+        "stack {0} has no earlier successful deployment that differs from the current one: pass --to with a number \
+         from `swarmlet stack history {0}`"
     )]
     NothingElse(String),
     /// Skipping that change could return to a deployment without the guard.
     #[error(
-        "stack {0} differs from deployment {1} only in the passwords of a guard, which a rollback keeps: correct the \
-         secret's file and deploy, or choose a deployment of `swarmlet stack history {0}` with --to"
+        "stack {0} differs from deployment {1} only in the passwords of a guard, which a rollback keeps: correct \
+         the secret's file and deploy; to roll back further, pass --to with a number from `swarmlet stack history \
+         {0}`"
     )]
     OnlyPasswords(String, u32),
     /// The number is wrong, or too old.
     #[error(
-        "stack {0} has no deployment {1}: `swarmlet stack history {0}` lists those that are kept"
+        "stack {0} has no deployment {1}: to list the available deployments, run `swarmlet stack history {0}`"
     )]
     NotFound(String, u32),
     /// The chosen deployment failed or still runs.
     #[error(
-        "deployment {1} of stack {0} has not succeeded: choose another one of `swarmlet stack history {0}`"
+        "deployment {1} of stack {0} did not succeed: choose another one from `swarmlet stack history {0}`"
     )]
     NotGood(String, u32),
     /// The cluster has changed so that the earlier specifications are no longer valid.

@@ -75,7 +75,9 @@ fn ended_backups(
     wanted: &[&ServiceSpec],
 ) -> BTreeSet<String> {
     let advice = match direction {
-        Direction::Forward => "to keep them, mount it and give it x-backup in the file",
+        Direction::Forward => {
+            "to keep them, mount the volume and set x-backup on it in the Compose file"
+        }
         Direction::Back => "the earlier version does not mount it",
     };
     let mut warnings = BTreeSet::new();
@@ -86,7 +88,7 @@ fn ended_backups(
                 .any(|it| it.name == old.name || it.can_mark(source));
             if is_replaced && !wanted.iter().any(|it| it.marks(source)) {
                 warnings.insert(format!(
-                    "this deployment ends the scheduled backups of volume {source}: {advice}"
+                    "this deployment stops the scheduled backups of volume {source}: {advice}"
                 ));
             }
         }
@@ -104,7 +106,7 @@ fn ended_https(direction: Direction, before: &ServiceSpec, spec: &ServiceSpec) -
     let mut ports = spec.ports.iter();
     ports.all(|port| port.options.tls.is_none()).then(|| {
         format!(
-            "this deployment ends HTTPS for {names} of service {}: to keep it, {advice}",
+            "this deployment turns off HTTPS for {names} of service {}: to keep it, {advice}",
             spec.name
         )
     })
@@ -151,7 +153,7 @@ fn removed(
     let (cause, advice) = match direction {
         Direction::Forward => (
             "your directory no longer has such a file",
-            "put them there again, or run swarmlet stack rollback",
+            "put them back in the directory, or run `swarmlet stack rollback STACK`",
         ),
         Direction::Back => (
             "the earlier deployment had no such file",
@@ -160,8 +162,8 @@ fn removed(
     };
     (!targets.is_empty()).then(|| {
         format!(
-            "service {name} loses {}{more}, because {cause}. Files that a container \
-             has written stay. To get the others back, {advice}",
+            "service {name} loses {}{more}, because {cause}. Files that a container has written are kept. To \
+             restore the others, {advice}",
             targets[..targets.len().min(NAMED)].join(", ")
         )
     })

@@ -149,7 +149,7 @@ pub enum EditError {
     },
     /// A number selects one port by its target and another one by its published port.
     #[error(
-        "port {number} is ambiguous: the service publishes {one} and {other}: name one of them"
+        "port {number} is ambiguous: the service publishes {one} and {other}: specify one of them"
     )]
     AmbiguousPort {
         /// The number.
@@ -178,7 +178,7 @@ pub enum EditError {
     #[error("--log-opt needs --log-driver")]
     NoLogDriver,
     /// There is no check whose timing could be changed.
-    #[error("there is no check to time: name one with --check-http or --check-tcp")]
+    #[error("these settings need a check: pass --check-http or --check-tcp")]
     NoCheck,
     /// `--force` asks for a run, which the job's triggers forbid.
     #[error(

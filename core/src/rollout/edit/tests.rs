@@ -338,7 +338,7 @@ fn one_number_removes_a_port_unless_it_means_two() {
     before.ports.push(ingress(81, 83));
     assert_eq!(
         refused(&before, &remove(ingress(0, 81))).to_string(),
-        "port 81 is ambiguous: the service publishes 8081:81/tcp and 81:83/tcp: name one of them"
+        "port 81 is ambiguous: the service publishes 8081:81/tcp and 81:83/tcp: specify one of them"
     );
 }
 

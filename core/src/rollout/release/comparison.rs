@@ -82,7 +82,7 @@ impl Case<'_> {
             }
             let is_unknown = old.timed < evidence::SAMPLE && old.answers().waiting == 0;
             if is_over && is_unknown && new.errors == 0 {
-                return Err("the new version answers more slowly than the old one did".to_owned());
+                return Err("the new version responds more slowly than the old one did".to_owned());
             }
             if !is_over && (suspicion.is_some() || old.errors < EXCUSING_ERRORS) {
                 return Ok(None);

@@ -132,7 +132,7 @@ impl fmt::Display for Finding {
         let (new, old) = (self.new, self.old);
         match self.fault {
             Fault::Errors => write!(f, "the new version fails")?,
-            Fault::Silence => write!(f, "the new version does not answer")?,
+            Fault::Silence => write!(f, "the new version does not respond to")?,
             Fault::Rejections => write!(f, "the new version returns a status of 4xx for")?,
             Fault::Slowness { ms } => write!(f, "the new version needs more than {ms} ms for")?,
         }

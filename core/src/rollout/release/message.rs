@@ -40,38 +40,35 @@ pub(super) fn of(
         parts.push(waits.clone());
     }
     parts.extend(remark.map(|remark| match remark {
-        Remark::WorstUser => "judged without the errors of its worst user".to_owned(),
+        Remark::WorstUser => "ignoring the client with the most errors".to_owned(),
         Remark::Cure => "the old version is clearly worse".to_owned(),
         Remark::Overtime => format!(
-            "in doubt, so it bakes up to {} s longer",
+            "inconclusive, so the bake time is extended by up to {} s",
             OVERTIME.as_secs()
         ),
     }));
-    let (errors, others) = (
-        format!("{} errors in {}", new.errors, requests(new)),
-        details(new),
-    );
+    let (errors, others) = (format!("{} of {}", new.errors, requests(new)), details(new));
     parts.push(match phase {
         ReleasePhase::Starting => "starting new tasks next to the old ones".to_owned(),
         ReleasePhase::Offered => format!("the new tasks are ready; {waits}"),
         ReleasePhase::Baking if is_canary => format!(
-            "{percent} % of {unit}; new {errors}{others}, old {} in {}{}",
+            "{percent} % of {unit}; errors: new version {errors}{others}, old version {} of {}{}",
             old.errors,
             requests(old),
             details(old)
         ),
         ReleasePhase::Baking => {
-            format!("switched, the old tasks stand by; new {errors} {unit}{others}")
+            format!("switched, the old tasks are on standby; {errors} {unit} failed{others}")
         }
         ReleasePhase::Checking => format!(
             "the new version looks worse: switched back for up to {} s, to compare it with the old one",
             (CHECK_FOR + OVERTIME).as_secs()
         ),
-        ReleasePhase::Promoted => format!("promoted after {errors} {unit}{others}"),
+        ReleasePhase::Promoted => format!("promoted; {errors} {unit} failed{others}"),
         ReleasePhase::Withdrawn => "taken back".to_owned(),
     });
     if phase == ReleasePhase::Baking && remark.is_none() && requests(new) < ENOUGH_REQUESTS {
-        parts.push("too few requests to confirm it".to_owned());
+        parts.push("too few requests to evaluate the new version".to_owned());
     }
     let kind = if is_canary { "canary" } else { "blue-green" };
     format!("{kind}: {}", parts.join("; "))
@@ -85,19 +82,19 @@ pub(crate) fn warning(service: &Service) -> Option<String> {
     let new = &release.counts.new;
     let (requests, answers) = (requests(new), new.answers());
     let lack = if answers.good == 0 && answers.known() > 0 {
-        format!("without a single good answer{}", details(new))
+        format!("without a single successful response{}", details(new))
     } else if requests < ENOUGH_REQUESTS && !is_cure(&release.counts) {
         let why = if super::is_sticky(service) {
-            "; with cookies, only new clients try a canary, and blue-green tries all"
+            "; with cookies, only new clients reach a canary, while blue-green gets all clients"
         } else {
             ""
         };
-        format!("with too few requests to judge it ({requests} of {ENOUGH_REQUESTS}{why})")
+        format!("with too few requests to evaluate it ({requests} of {ENOUGH_REQUESTS}{why})")
     } else {
         return None;
     };
     Some(format!(
-        "service {}: the new version was promoted {lack}: check that it works, or go back with {}",
+        "service {}: the new version was promoted {lack}: check that it works, or roll back with {}",
         service.spec.name,
         command(&service.spec, "rollback")
     ))
@@ -130,8 +127,8 @@ pub fn unseen_statuses(state: &State, spec: &ServiceSpec) -> Option<String> {
     };
     let number = Some(port.published).filter(|&number| number != 0);
     Some(format!(
-        "warning: a {kind} of service {} sees no HTTP statuses on the Layer-4 port {}, so a version that answers only \
-         500 would pass. If the service speaks HTTP, {cure}",
+        "warning: a {kind} of service {} cannot see HTTP status codes on the Layer-4 port {}, so a version that \
+         returns only 500 would pass. If the service speaks HTTP, {cure}",
         spec.name,
         number.unwrap_or(port.target)
     ))

@@ -116,7 +116,8 @@ pub enum NoPromotion {
     NoRelease(String),
     /// The release has failed, or the user has taken it back.
     #[error(
-        "the update of service {0} was taken back or is paused: `swarmlet service inspect --pretty {0}` shows its state"
+        "the update of service {0} was rolled back or is paused: to see its state, run `swarmlet service inspect \
+         --pretty {0}`"
     )]
     Over(String),
     /// The new tasks start, or are under suspicion.
@@ -264,7 +265,7 @@ impl<'a> Case<'a> {
                 .and_then(|id| self.state.task(id));
             let error = task.and_then(|task| task.status.error.as_deref());
             let error = error.unwrap_or("it exited");
-            return Err(format!("a new task failed at its start: {error}"));
+            return Err(format!("a new task failed to start: {error}"));
         }
         if !self.is_ready() {
             return self.wait_for_tasks(config.monitor());
@@ -283,7 +284,7 @@ impl<'a> Case<'a> {
         let weighted = u64::from(new) * u64::from(self.replicas());
         match new >= limit && weighted > 3 * u64::from(old) * self.new_slots() as u64 {
             true => Err(format!(
-                "tasks of the new version ended {new} times, those of the old one {old} times"
+                "tasks of the new version exited {new} times, those of the old one {old} times"
             )),
             false => Ok(()),
         }

@@ -207,7 +207,7 @@ fn a_good_canary_bakes_and_the_update_goes_on() {
     assert!(endpoints::derive(&rig.world.state).splits[0].is_timed);
     assert_eq!(
         rig.report().progress.release.unwrap(),
-        "canary: 25 % of connections; new 0 errors in 40, old 1 in 120"
+        "canary: 25 % of connections; errors: new version 0 of 40, old version 1 of 120"
     );
     assert_eq!(rig.images(), "11112");
     rig.run(60);
@@ -239,13 +239,13 @@ fn few_requests_are_said_to_be_few_unless_most_of_them_failed() {
     rig.run(3);
     let message = &rig.status().message;
     assert!(
-        message.ends_with("too few requests to confirm it"),
+        message.ends_with("too few requests to evaluate the new version"),
         "{message}"
     );
     rig.run(100);
     assert_eq!(rig.images(), "2222");
     assert!(warning(rig.service()).unwrap().contains(
-        "(2 of 30): check that it works, or go back with `swarmlet service rollback web`"
+        "(2 of 30): check that it works, or roll back with `swarmlet service rollback web`"
     ));
 
     let mut rig = Rig::ready(canary);

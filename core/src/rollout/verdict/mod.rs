@@ -458,7 +458,7 @@ impl Case<'_> {
             }
             let tally = Tally::of(self.state, other, Aim::Tasks);
             if dependency.condition == Condition::Healthy && tally.has_completed() {
-                let reason = format!("{dependency}, but it has ended");
+                let reason = format!("{dependency}, but it has exited");
                 return Some(tally.failure(reason, tally.newest.first().copied()));
             }
             if let Some(cause) = (Case { tally, ..*self }).failure() {
@@ -492,8 +492,8 @@ impl Case<'_> {
         let is_new = |task: &&Task| task.status.at >= self.goal.since;
         if report.verdict == Verdict::Converged && may_be_job && running.iter().any(is_new) {
             report.warnings.push(format!(
-                "service {} still runs, and is not restarted if it ends: if it is a job, give it the mode \
-                 replicated-job, so that commands wait for its end",
+                "service {} is still running, and is not restarted if it exits: if it is a job, use the mode \
+                 replicated-job, so that commands wait for it to finish",
                 self.tally.service.spec.name
             ));
         }
@@ -505,7 +505,7 @@ impl Case<'_> {
         let ended = tally.newest.iter().copied().find(|task| !task.is_live());
         let task = ended.filter(|_| tally.job.is_none() && !spec.ports.is_empty())?;
         let reason = format!(
-            "service {} publishes a port, but task {} has exited with code 0: let its program run in the foreground",
+            "service {} publishes a port, but task {} has exited with code 0: run its program in the foreground",
             spec.name,
             task.name()
         );

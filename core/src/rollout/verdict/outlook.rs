@@ -25,7 +25,7 @@ impl Case<'_> {
             })
         {
             let (kind, subject) = (hold.kind, hold.subject());
-            return format!("waits for the {kind} of {subject}; time limits begin after it");
+            return format!("waits for the {kind} of {subject}; timeouts start after it");
         }
         let mut with_steps = state
             .services()
@@ -87,8 +87,8 @@ impl Case<'_> {
 
     pub(super) fn until(&self, what: &str, deadline: Option<Timestamp>) -> String {
         match deadline {
-            Some(at) => format!("{what}; gives up in {} at the latest", self.left(at)),
-            None => format!("{what}, without a time limit"),
+            Some(at) => format!("{what}; times out in {} at the latest", self.left(at)),
+            None => format!("{what}, without a timeout"),
         }
     }
 
@@ -156,9 +156,9 @@ pub(crate) fn outage<'a>(
         .map(|service| service.spec.name.as_str())
         .collect();
     Some(match names.as_slice() {
-        [name] => format!("service {name} is down: to get it back, {cure}. Cause: "),
+        [name] => format!("service {name} is down: to recover it, {cure}. Cause: "),
         names => format!(
-            "services {} are down: to get them back, {cure}. Cause: ",
+            "services {} are down: to recover them, {cure}. Cause: ",
             names.join(", ")
         ),
     })
@@ -203,7 +203,7 @@ fn cure(state: &State, service: &Service) -> String {
         {
             format!("run `swarmlet service rollback {name}`")
         }
-        _ => "remove the cause, and repeat the command".to_owned(),
+        _ => "fix the cause, and repeat the command".to_owned(),
     }
 }
 

@@ -70,7 +70,7 @@ pub(super) fn judge(case: &Case<'_>, running: &[&Task], report: &mut Report) {
     }
     let name = &service.spec.name;
     if let Some((task, port)) = closed.first().filter(|_| !is_served) {
-        let reason = format!("service {name} does not answer: {port}");
+        let reason = format!("service {name} is not responding: {port}");
         report.verdict = Verdict::Failed(case.tally.failure(reason, Some(task)));
         return;
     }
@@ -206,17 +206,18 @@ fn await_handover(case: &Case<'_>, closed: Option<&(&Task, ClosedPort)>, report:
     let left = limit.saturating_sub(case.quiet_for());
     if !left.is_zero() {
         report.progress.outlook = Some(case.until(
-            "waits for the targets of its new ports",
+            "waits for its tasks to listen on the new ports",
             Some(case.now.after(left)),
         ));
         return;
     }
-    let cause = closed.map_or("a target is closed".to_owned(), |(_, port)| {
+    let cause = closed.map_or("a target port is closed".to_owned(), |(_, port)| {
         port.to_string()
     });
     let name = &case.tally.service.spec.name;
-    let reason =
-        format!("service {name} does not get its new ports, and the earlier ones stay: {cause}");
+    let reason = format!(
+        "service {name} keeps its previous ports, because the new ports are not ready: {cause}"
+    );
     report.verdict = Verdict::Failed(case.tally.failure(reason, closed.map(|(task, _)| *task)));
 }
 

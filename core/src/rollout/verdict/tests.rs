@@ -452,7 +452,7 @@ fn a_service_that_has_ended_never_becomes_healthy() {
     waiting.world.create(2, db);
     waiting.world.settle();
     waiting.tell(2, TaskState::Complete, |_| {});
-    let expected = "service web keeps waiting: service db must be healthy first, but it has ended";
+    let expected = "service web keeps waiting: service db must be healthy first, but it has exited";
     assert_eq!(waiting.verdict(), expected);
 }
 
@@ -464,12 +464,12 @@ fn a_service_fails_if_no_published_port_answers() {
         (
             &["127.0.0.1:8080"],
             30,
-            "; the task listens on 8080 only at 127.0.0.1: let it listen on 0.0.0.0",
+            "; the task listens on 8080 only at 127.0.0.1: make it listen on 0.0.0.0",
         ),
     ] {
         let mut waiting = Waiting::new(1, |spec| spec.ports = vec![ingress(8102, 8080)]);
         waiting.probe(&[8080], sockets);
-        let expected = format!("service web does not answer: nothing listens on 8080{rest}");
+        let expected = format!("service web is not responding: nothing listens on 8080{rest}");
         waiting.becomes(Duration::from_secs(seconds), &expected);
         waiting.probe(&[], &[]);
         assert_eq!(waiting.verdict(), "converged");
@@ -497,7 +497,7 @@ fn check_deaf_version(sockets: &[&str], seconds: u64, cause: &str) {
     waiting.probe(&[8080], sockets);
     let outlook = waiting.report().progress.outlook.unwrap();
     assert!(
-        outlook.starts_with("task web.1 has not opened its port; gives up in "),
+        outlook.starts_with("task web.1 has not opened its port; times out in "),
         "{outlook}"
     );
     for expected in [

@@ -12,7 +12,7 @@ use crate::cluster::{Cluster, LATER};
 
 /// Each version, a part of the error's first line, and whether its canary gets requests.
 const BAD: [(&str, &str, bool); 6] = [
-    ("crash", "a new task failed at its start", false),
+    ("crash", "a new task failed to start", false),
     ("migration", "pre_start step 1 failed", false),
     ("500", "the new version fails", true),
     ("404", "4xx", true),

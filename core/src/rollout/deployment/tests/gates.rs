@@ -152,7 +152,8 @@ fn new_services_do_not_start_for_a_failed_deployment() {
     let refusal = crate::admission::service(&shop.world.state, None, &run).unwrap_err();
     assert_eq!(
         refusal.0,
-        "job cron cannot run yet: deployment 2 failed before its turn: remove the cause, and deploy the stack again"
+        "job cron cannot run yet: deployment 2 failed before it reached this service: fix the cause, and deploy the \
+         stack again"
     );
 }
 
@@ -263,7 +264,8 @@ fn the_history_names_what_is_down_and_blames_the_migration() {
     };
     shop.deploy(&stack("v1"));
     shop.deploy(&stack("broken"));
-    let expected = "service worker is down: to get it back, run `swarmlet stack rollback shop`. Cause: job migrate failed";
+    let expected = "service worker is down: to recover it, run `swarmlet stack rollback shop`. Cause: job migrate \
+                    failed";
     assert!(shop.reason(2).starts_with(expected), "{}", shop.reason(2));
 }
 

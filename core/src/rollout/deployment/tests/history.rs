@@ -87,7 +87,10 @@ fn the_later_command_wins_in_each_order_of_builds_and_starts() {
             }
         }
         match refusal {
-            Some(said) => assert!(said.starts_with("a command of ci began later"), "{said}"),
+            Some(said) => assert!(
+                said.starts_with("nothing was deployed, because a newer command by ci"),
+                "{said}"
+            ),
             None => assert!(shop.reason(1).starts_with("deployment 2 replaced it")),
         }
         assert!(shop.images()[0].ends_with("0202"), "{order}");
@@ -106,7 +109,7 @@ fn a_rollback_is_a_command_unless_it_is_automatic() {
         shop.command(1)
             .roll_back(None)
             .unwrap_err()
-            .contains("began later")
+            .contains("a newer command")
     );
     let slow = shop.command(3).build(STACK, 3);
     shop.command(4).roll_back(None).unwrap();

@@ -115,12 +115,12 @@ fn a_rollback_goes_back_one_success_at_a_time() {
     assert!(
         shop.roll_back(None)
             .unwrap_err()
-            .contains("no earlier success that differs")
+            .contains("no earlier successful deployment that differs")
     );
     assert!(
         shop.roll_back(Some(5))
             .unwrap_err()
-            .contains("has not succeeded")
+            .contains("did not succeed")
     );
     assert!(
         shop.roll_back(Some(9))

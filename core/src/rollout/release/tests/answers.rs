@@ -38,7 +38,7 @@ fn a_manual_canary_names_the_command_first_and_says_that_the_old_version_is_wors
     assert_eq!(
         rig.status().message,
         "canary: waiting for `swarmlet stack promote shop`; the old version is clearly worse; 25 % of connections; \
-         new 0 errors in 12, old 40 in 40"
+         errors: new version 0 of 12, old version 40 of 40"
     );
     assert_eq!(rig.promote(), Ok(true));
     assert_eq!(warning(rig.service()), None);
@@ -51,12 +51,14 @@ fn a_doubt_prolongs_the_bake_time() {
     rig.run(60);
     assert_eq!(
         rig.status().message,
-        "canary: in doubt, so it bakes up to 60 s longer; 25 % of connections; new 0 errors in 1 (1 unanswered), old 0 in 4"
+        "canary: inconclusive, so the bake time is extended by up to 60 s; 25 % of connections; errors: new version \
+         0 of 1 (1 unanswered), old version 0 of 4"
     );
     rig.run(65);
     assert_eq!(
         rig.report().failure().unwrap().reason,
-        "service web rolled back: the new version does not answer 100 % of its requests, the old one 0 % (1 of 1, and 0 of 4)"
+        "service web rolled back: the new version does not respond to 100 % of its requests, the old one 0 % (1 of \
+         1, and 0 of 4)"
     );
 }
 
@@ -67,7 +69,7 @@ fn a_version_that_is_as_silent_as_the_old_one_is_promoted_with_a_warning() {
     rig.run(60);
     let warning = warning(rig.service()).unwrap();
     assert!(
-        warning.contains("without a single good answer (40 unanswered)"),
+        warning.contains("without a single successful response (40 unanswered)"),
         "{warning}"
     );
 }
@@ -99,8 +101,8 @@ fn a_change_of_a_release_without_statuses_gets_a_warning_with_the_cure() {
     };
     assert_eq!(
         check(|_| {}).unwrap(),
-        "warning: a canary of service web sees no HTTP statuses on the Layer-4 port 80, so a version that answers only \
-         500 would pass. If the service speaks HTTP, publish the port with `path=/`"
+        "warning: a canary of service web cannot see HTTP status codes on the Layer-4 port 80, so a version that \
+         returns only 500 would pass. If the service speaks HTTP, publish the port with `path=/`"
     );
     assert!(check(in_stack).unwrap().contains("`x-path: /`"));
     assert!(check(blue_green).unwrap().contains("a blue-green update"));

@@ -44,7 +44,11 @@ fn check(failing_users: u32, new: u64, old: u64) -> [ReleasePhase; 2] {
         rig.run(seconds);
         if rig.phase() == Some(ReleasePhase::Baking) {
             rig.run(3);
-            assert!(rig.status().message.contains("its worst user"));
+            assert!(
+                rig.status()
+                    .message
+                    .contains("the client with the most errors")
+            );
         }
         rig.phase().unwrap()
     })
