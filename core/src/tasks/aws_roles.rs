@@ -105,7 +105,8 @@ pub(crate) fn admit(state: &State, spec: &ServiceSpec) -> Result<(), InvalidSpec
         None => spec.task.attachments().all(is_internal),
     };
     match is_closed && spec.task.aws_roles().next().is_some() {
-true => Err(InvalidSpec("an IAM role needs a network that is not internal, `bridge` or `none`: give the service another network".to_owned())),
+true => Err(InvalidSpec("an IAM role does not work on an internal network, on `bridge` or on `none`: connect the \
+                         service to another network".to_owned())),
 false => Ok(()),
 }
 }

@@ -127,7 +127,7 @@ fn drained(
     let cause = if !balancers.contains(&Balancer::Busy) {
         "no balancer sends connections to it any more"
     } else if now.since(draining.since) >= drain_timeout(service) {
-        "its connections did not end within the drain timeout"
+        "its connections did not close within the drain timeout"
     } else if notices::is_last_call(state, task, now) {
         notices::LAST_CALL
     } else {

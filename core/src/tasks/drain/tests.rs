@@ -83,7 +83,7 @@ fn the_reason_says_why_the_task_may_stop() {
         assert_eq!(found.reason.unwrap().text, expected);
     };
     check(0, 0, "no balancer sends connections to it any more");
-    let late = "its connections did not end within the drain timeout";
+    let late = "its connections did not close within the drain timeout";
     check(1, 10_000, late);
 }
 

@@ -32,8 +32,8 @@ pub struct Streams {
 pub enum NoRun {
     /// The service's own program could destroy the data.
     #[error(
-        "task {task} writes to {data}, and a second instance of {service} could damage it: name a \
-         command, as in `swarmlet run {service} COMMAND`"
+        "task {task} writes to {data}, and a second instance of {service} could damage it: specify a command, as in \
+         `swarmlet run {service} COMMAND`"
     )]
     NeedsCommand {
         /// The name of the task.
@@ -51,11 +51,11 @@ pub enum NoRun {
     NoNode(String),
     /// The job's own program may start only by its schedule.
     #[error(
-        "job {0} runs only by its schedule (manual: false): name another command, or allow manual runs"
+        "job {0} runs only by its schedule (manual: false): specify another command, or allow manual runs"
     )]
     OnlyScheduled(String),
     /// The named service is a one-off job.
-    #[error("{0} is a one-time command of another service: name that service")]
+    #[error("{0} is a one-time command of another service: specify that service")]
     IsOneOff(String),
     /// The options of the command are invalid.
     #[error(transparent)]

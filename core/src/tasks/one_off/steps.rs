@@ -84,7 +84,7 @@ fn before_job<'a>(
 pub(crate) fn missing(state: &State, service: &Service) -> Option<String> {
     Some(match pending(state, service)? {
         Pending::Failed(failed) => failed.reason,
-        Pending::Behind(job) => format!("the earlier step {} must end first", job.spec.name),
+        Pending::Behind(job) => format!("the earlier step {} must finish first", job.spec.name),
         Pending::Next(_) | Pending::Running(_) => {
             "its pre_start steps must complete first".to_owned()
         }
@@ -117,8 +117,8 @@ pub(crate) fn overdue<'a>(
     let job = &task.service_name;
     Some(Failed {
         reason: format!(
-            "pre_start step {job} has not ended within {seconds} s, and still runs: wait for it and deploy again, or stop it with \
-             `swarmlet service rm {job}`; x-update-progress-deadline sets this limit"
+            "pre_start step {job} is still running after {seconds} s: wait for it and deploy again; to stop it, run \
+             `swarmlet service rm {job}`; to allow more time, raise x-update-progress-deadline"
         ),
         task: Some(task),
     })

@@ -44,9 +44,9 @@ impl fmt::Display for LostPort<'_> {
         let (port, target) = (&self.port, self.port.target);
         write!(
             f,
-            "a port that answered before the update: {port}. Correct the new version. If port {target} \
-             is no longer needed, remove it from the published ports; if it needs more time, add a \
-             health check or set --update-progress-deadline"
+            "a port that was open before the update: {port}. Correct the new version. If port {target} is no longer \
+             needed, remove it from the published ports; if it needs more time, add a health check or set \
+             --update-progress-deadline"
         )
     }
 }

@@ -125,7 +125,7 @@ impl Plan {
                 "restarted".to_owned()
             } else {
                 let seconds = pause.as_secs_f64();
-                format!("restart {failures} in a row, after a pause of {seconds:.1} s")
+                format!("restart {failures} in a row, after a delay of {seconds:.1} s")
             },
         })
     }

@@ -131,7 +131,7 @@ fn step(service: &Service, now: Timestamp) -> Option<JobStep> {
         (None, _) => return None,
     };
     let message = match (action, runs.active()) {
-        (JobAction::Skip, None) => "no manager could start it at its due time",
+        (JobAction::Skip, None) => "no manager could start it at its scheduled time",
         _ => "",
     };
     Some(JobStep {

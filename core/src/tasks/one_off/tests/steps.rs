@@ -292,7 +292,7 @@ fn a_step_that_hangs_fails_the_deployment_and_is_stopped_only_by_the_user() {
     for image in ["v2", "v3"] {
         release(&mut world, image);
         let reason = failure(&world, 1).unwrap();
-        assert!(reason.contains("has not ended within 600 s"), "{reason}");
+        assert!(reason.contains("is still running after 600 s"), "{reason}");
         assert_eq!(update_state(&world), Some(UpdateState::Paused));
         assert_eq!(task_of(&world, FIRST), hanging);
     }

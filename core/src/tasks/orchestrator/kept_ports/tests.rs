@@ -161,7 +161,7 @@ impl Site {
 
 #[track_caller]
 fn assert_lost(result: Result<(), String>, target: u16) {
-    let expected = format!("a port that answered before the update: nothing listens on {target}");
+    let expected = format!("a port that was open before the update: nothing listens on {target}");
     assert!(
         result
             .as_ref()
@@ -213,7 +213,7 @@ fn the_error_of_a_single_task_names_the_rollback() {
         spec.update.order = Some(UpdateOrder::StopFirst)
     });
     let reason = site.deploy("bad").unwrap_err();
-    let cure = "service web is down: to get it back, run `swarmlet service rollback web`";
+    let cure = "service web is down: to recover it, run `swarmlet service rollback web`";
     assert!(reason.starts_with(cure), "{reason}");
     assert!((60..80).contains(&site.took), "{} s", site.took);
 }

@@ -21,7 +21,7 @@ fn a_global_service_without_a_node_says_why() {
     world.update(1, |spec| {
         spec.task.containers[0].image = "/bin/sh".to_owned()
     });
-    let expected = "no suitable node (container engine runs images, not a path on 2 nodes)";
+    let expected = "no suitable node (Docker needs an image, not a path on 2 nodes)";
     assert_eq!(reason(&world).as_deref(), Some(expected));
     world.availability(1, Availability::Pause);
     world.node_is(2, NodeState::Unknown);

@@ -211,7 +211,7 @@ fn a_task_stays_if_a_further_volume_is_not_to_be_had_on_its_node() {
     let name = "other".to_owned();
     world.ok(Command::RemoveVolume { name });
     world.update(1, mount);
-    check_spared(&mut world, "volume other was given up");
+    check_spared(&mut world, "volume other was removed from the cluster");
 }
 
 #[test]
@@ -336,10 +336,10 @@ fn a_rollback_is_advised_only_if_its_task_could_start() {
         );
         let reason = &report.failure().unwrap().reason;
         assert!(
-            reason.contains(&format!("to get it back, {expected}")),
+            reason.contains(&format!("to recover it, {expected}")),
             "{reason}"
         );
     };
-    check(doubt, next_image, "remove the cause");
+    check(doubt, next_image, "fix the cause");
     check(|_| {}, exclude_all, "run `swarmlet service rollback db`");
 }
