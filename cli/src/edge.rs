@@ -16,7 +16,9 @@ use clap::error::ErrorKind;
 use clap::parser::ValueSource;
 use clap::{ArgAction, CommandFactory, FromArgMatches};
 
-use crate::args::{Cli, ClusterCommand, ClusterRestoreArgs, Command, with_examples};
+use crate::args::{
+    Cli, ClusterCommand, ClusterRestoreArgs, Command, with_examples, with_help_layout,
+};
 use crate::client::{ClientError, warn_of_full_disks, warn_of_stale};
 use crate::commands::project::name::Prefer;
 use crate::progress::Failed;
@@ -80,7 +82,8 @@ pub(crate) fn parse(
     line: impl IntoIterator<Item = impl Into<OsString> + Clone>,
 ) -> Result<Cli, clap::Error> {
     let line: Vec<OsString> = line.into_iter().map(Into::into).collect();
-    let command = with_negative_numbers(with_docker_flags(with_examples(Cli::command())));
+    let command = with_help_layout(with_examples(Cli::command()));
+    let command = with_negative_numbers(with_docker_flags(command));
     let matches = match command.clone().try_get_matches_from(&line) {
         // Switches accept values only in this second attempt. Otherwise help and error messages
         // would show every switch with a value.

@@ -14,6 +14,7 @@ mod examples;
 mod exec;
 mod file;
 mod forward;
+mod help;
 #[cfg(target_os = "linux")]
 pub(crate) mod host;
 mod image;
@@ -65,6 +66,7 @@ pub(crate) use file::{
     ConfigCommand, FileCreateArgs, FileInspectArgs, FileLsArgs, FileRmArgs, SecretCommand,
 };
 pub(crate) use forward::{ForwardArgs, ForwardedPort};
+pub(crate) use help::with_help_layout;
 pub(crate) use image::{BuildFlags, ImageCommand, ImagePushArgs};
 pub(crate) use import::{ImportCommand, ImportSwarmArgs};
 pub(crate) use lb::{LbArgs, LbCommand, LbRestartArgs, LbStatusArgs};
@@ -132,12 +134,13 @@ pub(crate) struct Global {
         value_name = "PATH",
         default_value = "/run/swarmlet/swarmlet.sock",
         hide_env_values = true,
+        hide_short_help = true,
         help_heading = "Global options"
     )]
     pub(crate) socket: PathBuf,
-    /// Host of the cluster, as ssh://[USER@]HOST[:PORT], or a cluster on AWS, as aws://NAME; repeat it to name alternatives
+    /// Cluster to connect to: ssh://[USER@]HOST[:PORT] or aws://NAME
     ///
-    /// Comes before the command. Without it, commands use `SWARMLET_HOST`, or the hosts that
+    /// Repeat it to specify fallback hosts. It must come before the command. Without it, commands use `SWARMLET_HOST`, or the hosts that
     /// `swarmlet up` or `swarmlet context use` has saved, or this machine.
     // Not global: `service create` has a flag with this name, as in Docker.
     #[arg(
@@ -153,6 +156,7 @@ pub(crate) struct Global {
         long,
         value_name = "ssm:CLUSTER",
         conflicts_with = "hosts",
+        hide_short_help = true,
         help_heading = "Global options"
     )]
     pub(crate) via: Option<String>,
@@ -181,24 +185,26 @@ impl Global {
 /// Every command.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Install swarmlet on hosts with ssh, and make them one cluster (for Compose files, see `stack deploy`)
+    /// Install swarmlet on hosts over SSH, and join them into a cluster
     ///
-    /// Checks all hosts before it changes any. A repeated call changes nothing, and further hosts join the
-    /// cluster. Commands on this computer then use the cluster.
+    /// Checks all hosts before it changes any. You can run it again, also to add hosts. Later commands on this
+    /// computer use the new cluster. To start an application, as with `docker compose up`, use `stack deploy`.
     Up(UpArgs),
-    /// Remove swarmlet, its state and its containers from hosts (for Compose files, see `stack rm`)
+    /// Remove swarmlet, its state and its containers from hosts
+    ///
+    /// To remove only an application, as with `docker compose down`, use `stack rm`.
     Down(DownArgs),
     #[cfg(target_os = "linux")]
     #[command(flatten)]
     Host(host::HostCommand),
-    /// Find problems of the hosts that commands use, and suggest remedies
+    /// Check the hosts and the cluster, and suggest fixes
     #[cfg(not(target_os = "linux"))]
     Doctor {
         /// Print as table or json
         #[arg(long, value_enum, default_value = "table")]
         format: Format,
     },
-    /// Run test containers on all hosts, send data between them, and name what does not work
+    /// Test containers, networks and ports on all hosts
     ///
     /// Takes about two minutes for three hosts, and is safe in production: it deploys a temporary stack on
     /// free ports, changes no other service, and removes everything. The exit code is 1 if a check fails.
@@ -207,7 +213,7 @@ pub(crate) enum Command {
     JoinToken(JoinTokenArgs),
     /// Show the cluster, role, address, runtime and daemon of this node
     Info(InfoArgs),
-    /// Show what happened to nodes, services, tasks and other objects, and why
+    /// Show what happened in the cluster, and why
     ///
     /// Each manager keeps the latest 10,000 events.
     Events(EventsArgs),
@@ -215,52 +221,52 @@ pub(crate) enum Command {
     ///
     /// Services with problems come first. Press l to read the log of the failed task.
     Top(TopArgs),
-    /// Serve a read-only web page about the cluster on this computer, and print its address
+    /// Serve a read-only web dashboard on this computer
     Ui(UiArgs),
-    /// Show the CPU and memory of each task, with its reservation and limit
+    /// Show the CPU and memory usage of each task
     ///
     /// CPU is in cores. PEAK is the most memory that one task of the service has used in the last day.
     Stats(StatsArgs),
-    /// Manage the hosts that commands connect to by default
+    /// Choose the cluster that commands connect to
     #[command(subcommand)]
     Context(ContextCommand),
     /// Show or change the cluster's settings, back it up or restore it
     #[command(subcommand)]
     Cluster(ClusterCommand),
-    /// Manage nodes
+    /// List, drain, promote and remove nodes
     #[command(subcommand)]
     Node(NodeCommand),
     /// Manage container networks
     #[command(subcommand)]
     Network(NetworkCommand),
-    /// Manage secrets: passwords, keys and other values that containers get as files
+    /// Manage secrets, such as passwords and keys
     #[command(subcommand)]
     Secret(SecretCommand),
-    /// Manage configs: files for containers that are not secret
+    /// Manage configuration files for containers
     #[command(subcommand)]
     Config(ConfigCommand),
-    /// Manage volumes that have data on a node
+    /// List, back up, restore and move volumes
     #[command(subcommand)]
     Volume(VolumeCommand),
     /// Manage the images that the cluster stores
     #[command(subcommand)]
     Image(ImageCommand),
-    /// Manage the certificates of ports that are published with tls=NAME
+    /// Manage TLS certificates
     #[command(subcommand)]
     Certificate(CertificateCommand),
-    /// Show which host names and paths lead to which services, and their latest requests
+    /// Show HTTP routes and their latest requests
     #[command(subcommand)]
     Route(RouteCommand),
-    /// Manage services
+    /// Create, scale and update services, and read their logs
     #[command(subcommand)]
     Service(ServiceCommand),
     /// Deploy applications from Compose files
     #[command(subcommand)]
     Stack(StackCommand),
-    /// Write a Compose file for what runs on Docker Swarm or Amazon ECS
+    /// Convert services of Docker Swarm or Amazon ECS to a Compose file
     #[command(subcommand)]
     Import(ImportCommand),
-    /// Show services, tasks, nodes or networks with the fields of `docker inspect`
+    /// Show objects in the format of `docker inspect`
     Inspect(InspectArgs),
     /// Show the logs of a task, or start one without a manager
     #[command(subcommand)]
@@ -270,28 +276,29 @@ pub(crate) enum Command {
     /// The exit code is that of the command, or 126 or 127 if the command cannot be started or does
     /// not exist, as in Docker.
     ///
-    /// With a terminal (-it), ctrl-c goes to the command. Without one, it ends only this client: the
-    /// command gets the end of its input, and continues to run in the container, as in Docker.
+    /// With a terminal (-it), ctrl-c goes to the command. Without one, it stops only this client: the
+    /// command reads end-of-file, and continues to run in the container, as in Docker.
     Exec(ExecArgs),
-    /// Run a command once, in a new task with the image, networks, secrets and volumes of a service
+    /// Run a one-time command in a new task of a service
     ///
-    /// The task gets no traffic. It is stopped and removed when the command or this client ends. The
+    /// The task has the image, networks, secrets and volumes of the service, but gets no traffic.
+    /// It is stopped and removed when the command or this client ends. The
     /// exit code is that of the command, or 1 if it cannot be started.
     ///
     /// While a task writes to one of the volumes, COMMAND is required.
     Run(RunArgs),
-    /// Copy files between this computer and the container of a task, on any node
+    /// Copy files between this computer and a container
     ///
     /// The rules are those of `docker cp`. The image needs no shell and no tar. If no task of the
     /// service is running, the latest container is used.
     Cp(CpArgs),
-    /// Bring TCP ports of a task to this computer's loopback, until you press Ctrl-C
+    /// Forward local ports to a task, until you press Ctrl-C
     ///
     /// The ports need not be published. Each connection goes to a task that runs at that moment.
     Forward(ForwardArgs),
     /// Print a shell completion script
     Completion(CompletionArgs),
-    /// Show or restart this node's balancer, or run a stand-alone balancer
+    /// Manage this node's load balancer, or run a stand-alone one
     Lb(LbArgs),
 }
 

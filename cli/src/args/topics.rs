@@ -1,4 +1,4 @@
-//! Arranges the help of `service create` and `service update`: a heading for each topic, and a short `-h`.
+//! Arranges the help of `service create` and `service update`: a heading for each topic.
 
 use clap::{ArgMatches, Args, Command, FromArgMatches};
 use swarmlet_core::model::Setting;
@@ -31,13 +31,6 @@ const TOPICS: [(Topic, &[&str]); 11] = [
     (Topic::Command, &[
         "project-name", "with-registry-auth", "no-resolve-image", "dry-run", "format", "detach", "quiet", "wait-timeout",
     ]),
-];
-
-/// The flags that `-h` shows.
-#[rustfmt::skip]
-const COMMON: [&str; 19] = [
-    "name", "mode", "replicas", "image", "env", "publish", "network", "mount", "secret", "limit-memory", "constraint",
-    "check-http", "force", "rollback", "update-order", "update-failure-action", "with-registry-auth", "dry-run", "detach",
 ];
 
 /// Adds no flag, but arranges those that were defined before it.
@@ -76,18 +69,13 @@ fn arrange(mut command: Command) -> Command {
                 place += 1;
                 // This also moves the flag to the end, and headings appear in the order of their first flags.
                 command = command.mut_arg(id, |arg| {
-                    arg.help_heading(topic.heading())
-                        .display_order(place)
-                        .hide_short_help(!COMMON.contains(&name.as_str()))
+                    arg.help_heading(topic.heading()).display_order(place)
                 });
             }
         }
     }
     // The arguments that follow are the positional ones.
-    command
-        .next_help_heading(None)
-        .before_help("These are the common flags; --help shows all.")
-        .before_long_help("")
+    command.next_help_heading(None)
 }
 
 fn stem(flag: &str) -> &str {
@@ -103,19 +91,16 @@ mod tests {
     use crate::args::Cli;
 
     #[test]
-    fn every_flag_has_a_topic_and_the_short_help_is_short() {
+    fn every_flag_has_a_topic() {
         let cli = Cli::command();
         let service = cli.find_subcommand("service").unwrap();
         for name in ["create", "update"] {
-            let mut command = service.find_subcommand(name).unwrap().clone();
+            let command = service.find_subcommand(name).unwrap();
             for arg in command.get_arguments() {
                 let heading = arg.get_help_heading();
                 let is_topic = TOPICS.iter().any(|(one, _)| Some(one.heading()) == heading);
                 assert!(is_topic != arg.is_positional(), "{name}: {}", arg.get_id());
             }
-            command = command.term_width(100);
-            let help = command.render_help().to_string();
-            assert!(help.lines().count() < 80, "{help}");
         }
     }
 }

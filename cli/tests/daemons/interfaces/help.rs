@@ -85,7 +85,9 @@ fn read_help(path: &str, help: &str, lists: &mut Lists) -> Vec<String> {
     let mut inner = Vec::new();
     lists.add("commands.txt", &section(path), ["exists".to_owned()]);
     for (heading, head, text) in items(help) {
-        if heading != "Commands:" {
+        // The program's own help lists its commands in groups.
+        let is_command = heading == "Commands:" || (path.is_empty() && !head.starts_with('-'));
+        if !is_command {
             lists.add("commands.txt", &section(path), flag(head, &text));
         } else if let Some(name) = head.split(' ').next().filter(|name| *name != "help") {
             let path = format!("{path} {name}").trim_start().to_owned();

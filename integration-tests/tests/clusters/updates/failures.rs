@@ -209,7 +209,7 @@ fn a_failed_update_goes_back_by_itself_and_a_failing_rollback_pauses() {
     // Containers that print their long help and end are no better than those that fail.
     let failed = update(&cluster, &["--args=--help"]);
     let help = cluster.swarmlet(&["whoami", "--help"]).unwrap();
-    let lines: Vec<_> = help.lines().collect();
+    let lines: Vec<_> = help.lines().map(str::trim_end).collect();
     assert!(lines.len() > 10, "{help}");
     assert_eq!(last_lines(&failed), lines[lines.len() - 10..], "{failed:?}");
     let said = "Error: service rolled back: rollback completed";
