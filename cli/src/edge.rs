@@ -1,5 +1,5 @@
-//! The program's entry point: parses the arguments, runs the command, and turns errors into one
-//! line on stderr. A failed verdict is followed by the commands that help.
+//! The program's entry point: parses the arguments, runs the command, and prints errors on
+//! stderr: one line with the problem, and below it the commands that help.
 //!
 //! Exit codes: 0 for success, 1 for an error, 2 for an invalid command line. A dry run uses 0 if
 //! nothing would change, 1 if something would change, and 255 for an error.
@@ -24,7 +24,7 @@ use crate::commands::project::name::Prefer;
 use crate::progress::Failed;
 use crate::remote::{SocketFrom, Target};
 use crate::runtime::one_thread;
-use crate::{commands, output, top, waiting};
+use crate::{advice, commands, message, output, top, waiting};
 use docker_flags::with_docker_flags;
 
 /// Exit code of a failed dry run, which cannot tell whether anything would change.
@@ -62,15 +62,15 @@ pub(crate) fn main() -> ExitCode {
             }
             warn_of_full_disks(Some(&one_line(&error)));
             match error.downcast_ref::<swarmlet_compose::Errors>() {
-                Some(mistakes) => mistakes.0.iter().for_each(|one| eprintln!("Error: {one}")),
-                None => eprintln!("Error: {}", one_line(&error)),
+                Some(mistakes) => mistakes
+                    .0
+                    .iter()
+                    .for_each(|one| message::error(&one.to_string())),
+                None => message::error(&one_line(&error)),
             }
-            for advice in error
-                .downcast_ref::<Failed>()
-                .into_iter()
-                .flat_map(|failed| &failed.advice)
-            {
-                eprintln!("{advice}");
+            if let Some(failed) = error.downcast_ref::<Failed>() {
+                let lines = failed.advice.iter().flat_map(|text| advice::below(text));
+                lines.for_each(|line| eprintln!("{line}"));
             }
             failure
         }

@@ -11,6 +11,7 @@
 #[macro_use]
 mod message;
 
+mod advice;
 mod args;
 mod client;
 mod commands;

@@ -28,3 +28,10 @@ pub(crate) fn lines(text: &str) {
     eprint!("{text}");
     eprintln!();
 }
+
+/// Prints an error, and below it each command that it advises.
+pub(crate) fn error(message: &str) {
+    let mut lines = crate::advice::lines(message).into_iter();
+    eprintln!("Error: {}", lines.next().unwrap_or_default());
+    lines.for_each(|line| eprintln!("{line}"));
+}

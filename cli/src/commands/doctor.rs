@@ -63,7 +63,7 @@ async fn check(host: &SshHost) -> Result<Vec<Finding>, Failure> {
     })??;
     let findings = Finding::read_all(&answer.text);
     if findings.is_empty() {
-        let reason = format!("`swarmlet doctor` failed: {}", answer.last_line());
+        let reason = format!("`swarmlet doctor` failed: {}", answer.last_message());
         return Err(Failure::new(reason, remedy));
     }
     Ok(findings)

@@ -74,7 +74,7 @@ pub(crate) async fn ensure(socket: &Path, flags: &DaemonFlags) -> Result<(Client
     );
     let client = wait_for_answer(socket, || {
         let ended = child.try_wait().context("cannot wait for the daemon")?;
-        Ok(ended.map(|status| match last_line(&log) {
+        Ok(ended.map(|status| match last_message(&log) {
             Some(line) => format!("the daemon exited immediately: {line}"),
             None => format!(
                 "the daemon exited immediately ({status}): see {}",
@@ -144,11 +144,8 @@ fn spawn(socket: &Path, flags: &DaemonFlags) -> Result<(std::process::Child, Pat
     Ok((child, path))
 }
 
-/// The last non-empty line of a log.
-fn last_line(log: &Path) -> Option<String> {
-    let text = std::fs::read_to_string(log).ok()?;
-    let line = text.lines().rev().find(|line| !line.trim().is_empty())?;
-    Some(line.strip_prefix("Error: ").unwrap_or(line).to_owned())
+fn last_message(log: &Path) -> Option<String> {
+    crate::advice::last_message(&std::fs::read_to_string(log).ok()?)
 }
 
 async fn wait_for_answer(

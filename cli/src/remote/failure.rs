@@ -41,12 +41,8 @@ pub(super) fn explain(host: &SshHost, code: Option<i32>, said: &str) -> Failure 
         return failure;
     }
     let has = |text: &str| said.contains(text);
-    let lines = said.lines().map(str::trim);
-    let last = lines.rev().find(|line| !line.is_empty());
-    let last = last.map(|line| {
-        line.trim_start_matches("ssh: ")
-            .trim_start_matches("Error: ")
-    });
+    let last = crate::advice::last_message(said);
+    let last = last.as_deref().map(|line| line.trim_start_matches("ssh: "));
     let login = host.login();
     let (reason, remedy) = if has("REMOTE HOST IDENTIFICATION HAS CHANGED") {
         let name = match host.port {

@@ -30,11 +30,9 @@ pub(crate) struct Answer {
 }
 
 impl Answer {
-    /// The last line with text, which says why a task has failed.
-    pub(crate) fn last_line(&self) -> &str {
-        let mut lines = self.text.lines().map(str::trim);
-        let last = lines.rfind(|line| !line.is_empty());
-        last.map_or("no message", |line| line.trim_start_matches("Error: "))
+    /// The last message, which says why a task has failed.
+    pub(crate) fn last_message(&self) -> String {
+        crate::advice::last_message(&self.text).unwrap_or_else(|| "no message".to_owned())
     }
 }
 
@@ -77,7 +75,7 @@ impl Session {
         let word = task.split(' ').next().unwrap_or_default();
         let reason = match answer.text.trim() {
             "" => format!("`swarmlet {word}` failed without a message"),
-            _ => answer.last_line().to_owned(),
+            _ => answer.last_message(),
         };
         let login = self.host.login();
         let remedy = format!("fix this on the host (`{login}`), then run the same command again");

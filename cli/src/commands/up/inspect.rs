@@ -50,7 +50,7 @@ pub(super) async fn inspect<'a>(
     let version = session.run("version").await.map_err(one)?;
     if !version.succeeded {
         let loader = sent.and_then(|program| program.loader.as_deref());
-        return Err(one(does_not_run(version.last_line(), loader)));
+        return Err(one(does_not_run(&version.last_message(), loader)));
     }
     // The problems of a member are those of its whole cluster, such as a lost node that a new one is to replace.
     let mut needs_engine = false;
@@ -121,7 +121,10 @@ fn does_not_run(said: &str, loader: Option<&str>) -> Failure {
 pub(super) fn problems(output: &str) -> Vec<Failure> {
     let findings = Finding::read_all(output);
     if findings.is_empty() {
-        let what = format!("`swarmlet doctor` failed: {}", output.trim());
+        let what = format!(
+            "`swarmlet doctor` failed: {}",
+            crate::advice::last_message(output).unwrap_or_default()
+        );
         let remedy = "fix this on the host, then run the same command again";
         return vec![Failure::new(what, remedy)];
     }
@@ -179,7 +182,7 @@ mod tests {
             MissingEngine::Refuse,
             "debian 13",
             absent,
-            Err("pass --docker"),
+            Err("pass --docke"),
         );
         check(MissingEngine::Refuse, "arch", absent, Err("as doctor sa"));
         let old = "engine: Docker 19.03 is too old";

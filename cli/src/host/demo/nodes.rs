@@ -128,7 +128,7 @@ impl Nodes {
             .context("cannot run swarmlet")?;
         let text = String::from_utf8_lossy(&output.stdout).into_owned();
         if !output.status.success() {
-            bail!("{}", String::from_utf8_lossy(&output.stderr).trim());
+            bail!("{}", error_of(&output.stderr));
         }
         print(&text)?;
         Ok(text)
@@ -174,7 +174,7 @@ impl Nodes {
             let leaving = self.command(node, &["leave", "--force"]).output();
             let reason = match tokio::time::timeout(LEAVE_DEADLINE, leaving).await {
                 Ok(Ok(output)) if output.status.success() => continue,
-                Ok(Ok(output)) => String::from_utf8_lossy(&output.stderr).trim().to_owned(),
+                Ok(Ok(output)) => error_of(&output.stderr),
                 Ok(Err(error)) => error.to_string(),
                 Err(error) => error.to_string(),
             };
@@ -230,4 +230,8 @@ fn free_port(requested: u16) -> Result<u16> {
         .map(|step| requested + 2 * step)
         .find(|&port| free(port))
         .with_context(|| format!("no port at or above {requested} is free on 127.0.0.1-3"))
+}
+
+fn error_of(stderr: &[u8]) -> String {
+    crate::advice::last_message(&String::from_utf8_lossy(stderr)).unwrap_or_default()
 }
