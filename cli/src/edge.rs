@@ -82,8 +82,7 @@ pub(crate) fn parse(
     line: impl IntoIterator<Item = impl Into<OsString> + Clone>,
 ) -> Result<Cli, clap::Error> {
     let line: Vec<OsString> = line.into_iter().map(Into::into).collect();
-    let command = with_help_layout(with_examples(Cli::command()));
-    let command = with_negative_numbers(with_docker_flags(command));
+    let command = definition();
     let matches = match command.clone().try_get_matches_from(&line) {
         // Switches accept values only in this second attempt. Otherwise help and error messages
         // would show every switch with a value.
@@ -108,6 +107,12 @@ pub(crate) fn parse(
     Ok(cli)
 }
 
+/// All commands and flags, with their help.
+pub(crate) fn definition() -> clap::Command {
+    let command = with_help_layout(with_examples(Cli::command()));
+    with_negative_numbers(with_docker_flags(command))
+}
+
 /// Makes clap report a value such as -1 as an invalid value, not as an unknown argument.
 fn with_negative_numbers(command: clap::Command) -> clap::Command {
     let command = command.mut_args(|arg| match arg.get_action().takes_values() {
@@ -118,7 +123,7 @@ fn with_negative_numbers(command: clap::Command) -> clap::Command {
 }
 
 /// Accepts `--detach=true` and `--detach=false`. Many scripts use this syntax of Docker.
-fn with_switch_values(command: clap::Command) -> clap::Command {
+pub(crate) fn with_switch_values(command: clap::Command) -> clap::Command {
     let command = command.mut_args(|arg| match arg.get_action() {
         ArgAction::SetTrue => arg
             .action(ArgAction::Set)

@@ -10,7 +10,7 @@ const PROGRAM: &str = "swarmlet";
 
 /// Where a command line stands.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Place {
+pub(super) enum Place {
     /// Readers copy it, so it must be complete.
     Block,
     /// A sentence may name a command without its arguments.
@@ -32,7 +32,7 @@ fn is_before_program(line: &str) -> bool {
 }
 
 /// The words that a shell passes to a program, up to the end of the command. Variables stay as they are.
-fn words(text: &str) -> Vec<String> {
+pub(super) fn words(text: &str) -> Vec<String> {
     let mut words = Vec::new();
     let mut word: Option<String> = None;
     let mut quote = None;
@@ -85,14 +85,9 @@ fn command_lines(page: &str) -> Vec<(Place, Vec<String>)> {
     found
 }
 
-/// Clap's complaint about a command line.
-fn fault(place: Place, words: &[String]) -> Option<String> {
-    // A synopsis of all commands.
-    if words.get(1).is_some_and(|word| word == "COMMAND") {
-        return None;
-    }
-    let error = parse(words).err()?;
-    let is_valid = match error.kind() {
+/// Whether clap only shows help, or misses arguments that a sentence may leave out.
+pub(super) fn is_harmless(place: Place, error: &clap::Error) -> bool {
+    match error.kind() {
         ErrorKind::DisplayHelp | ErrorKind::DisplayVersion => true,
         ErrorKind::MissingRequiredArgument
         | ErrorKind::MissingSubcommand
@@ -102,7 +97,17 @@ fn fault(place: Place, words: &[String]) -> Option<String> {
             place == Place::Span && error.to_string().contains("none was supplied")
         }
         _ => false,
-    };
+    }
+}
+
+/// Clap's complaint about a command line.
+fn fault(place: Place, words: &[String]) -> Option<String> {
+    // A synopsis of all commands.
+    if words.get(1).is_some_and(|word| word == "COMMAND") {
+        return None;
+    }
+    let error = parse(words).err()?;
+    let is_valid = is_harmless(place, &error);
     let error = error.to_string();
     let complaint = error.lines().next().unwrap_or_default();
     (!is_valid).then(|| format!("{}: {complaint}", words.join(" ")))
