@@ -317,7 +317,7 @@ fn what_is_wrong_is_red() {
     assert_eq!(color(&shown, "> web"), Color::Red);
     assert_eq!(color(&shown, "  shop"), Color::Yellow);
     assert_eq!(color(&shown, "  api"), Color::Reset);
-    assert_eq!(color(&shown, "die"), Color::Red);
+    assert_eq!(color(&shown, "web.3 failed"), Color::Red);
     model.take(News::Unreachable("the daemon is gone".to_owned()), NOW);
     let shown = rows(&drawn(&model, 80, 24));
     assert_eq!(color(&shown, "OUT OF DATE: the daemon is gone"), Color::Red);

@@ -78,7 +78,7 @@ impl View<'_> {
             ol.card.events {
                 @for event in &events {
                     @let (text, level) = event_line(event);
-                    li.bad[level == Level::Bad] { (self.ago(Timestamp(event.at_ms))) span { (text) } }
+                    li.bad[level == Level::Bad] { (self.ago(Timestamp(event.at_ms))) span { (advice(&text)) } }
                 }
                 @if events.is_empty() { li.quiet { "No recent events." } }
             }

@@ -171,7 +171,7 @@ fn a_failed_task_is_seen_and_its_log_is_one_key_away() {
         "BALANCER OF host1",
         "ready",
         "EVENTS",
-        "task job.1 die on host",
+        "Task job.1 failed on host",
     ]);
     top.press("l");
     top.shows(&["LOG of job.1 (1 of ", "no database"]);
