@@ -119,7 +119,7 @@ impl DeploymentRow {
         }
     }
 
-    fn summary(&self) -> String {
+    pub(crate) fn summary(&self) -> String {
         let changes = match self.changes.as_slice() {
             [] if self.user.is_empty() => "made by other commands".to_owned(),
             [] => "none".to_owned(),

@@ -12,6 +12,8 @@ pub(crate) struct Problem {
     pub(crate) level: Level,
     /// Whether clients of a service get no useful answer now.
     pub(crate) is_outage: bool,
+    /// Whether it leaves all nodes and services running, like a volume without backups.
+    pub(crate) is_warning: bool,
     pub(crate) text: String,
     /// It may be empty.
     pub(crate) remedy: String,
@@ -26,9 +28,12 @@ pub(crate) fn all(lists: &Lists) -> Vec<Problem> {
             .findings
             .iter()
             .filter(move |it| it.level() == level)
-            .map(|it| Problem {
+            .map(move |it| Problem {
                 level: Level::Bad,
                 is_outage: it.is_outage,
+                is_warning: level == FindingLevel::Warning
+                    && !it.is_outage
+                    && !["services", "nodes"].contains(&it.check.as_str()),
                 text: it.text.clone(),
                 remedy: it.remedy.clone(),
                 service: (it.check == "services")
@@ -63,6 +68,7 @@ pub(crate) fn all(lists: &Lists) -> Vec<Problem> {
         Some(Problem {
             level,
             is_outage: false,
+            is_warning: false,
             text,
             remedy,
             service: None,

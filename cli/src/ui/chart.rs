@@ -64,7 +64,7 @@ pub(super) fn section(view: &View<'_>, history: &ReadHistoryResponse) -> Markup 
             div.heading {
                 h2 { "Load" }
                 @if known_ms > 0 {
-                    small { "since " (time(Timestamp(start_ms))) " UTC" }
+                    small { "times in UTC" }
                     @if history.marks.range(start_ms..).next().is_some() { small.legend { "deployment" } }
                 }
                 nav aria-label="Range of the charts" {
@@ -119,9 +119,21 @@ impl Chart {
                         path.mark d={ "M" (x(*at_ms)) " 0V100" } { title { (time(Timestamp(*at_ms))) ": " (without_digest(image)) } }
                     }
                 }
+                div.axis { @for label in axis(start_ms, span_ms) { small { (label) } } }
             }
         }
     }
+}
+
+/// The times at the start, the middle and the end of a chart. A short one needs seconds, which leave room for only two.
+fn axis(start_ms: u64, span_ms: u64) -> Vec<String> {
+    const SHORT_MS: u64 = 5 * 60_000;
+    let at = |offset_ms: u64| time(Timestamp(start_ms + offset_ms));
+    if span_ms < SHORT_MS {
+        return vec![at(0), at(span_ms)];
+    }
+    let without_seconds = |offset_ms| at(offset_ms).chars().take("00:00".len()).collect();
+    Vec::from([0, span_ms / 2, span_ms].map(without_seconds))
 }
 
 /// In thousandths per second.
@@ -140,4 +152,15 @@ fn per_second(thousandths: u64) -> String {
         _ => 0,
     };
     format!("{:.digits$}/s", thousandths as f64 / 1000.0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_axis_has_seconds_only_if_the_chart_is_short() {
+        assert_eq!(axis(3_600_000, 40_000), ["01:00:00", "01:00:40"]);
+        assert_eq!(axis(3_600_000, 7_200_000), ["01:00", "02:00", "03:00"]);
+    }
 }

@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 use swarmlet_core::model::Timestamp;
 use swarmlet_core::state::State;
 use swarmlet_proto::clock::now;
@@ -25,11 +25,21 @@ const STALE_AFTER: Duration = Duration::from_secs(8);
 /// After this time, a new connection may reach another manager.
 const READ_DEADLINE: Duration = Duration::from_secs(15);
 
-/// A page appears without its charts rather than late.
+/// A page appears without its charts, deployments or requests rather than late.
 const HISTORY_DEADLINE: Duration = Duration::from_secs(2);
 
 /// Enough for the last deployment of each service in a small cluster.
 const EVENTS: usize = 2000;
+
+/// Limits the time of a call that a page waits for.
+pub(super) async fn in_time<T, E: Into<anyhow::Error>>(
+    call: impl Future<Output = Result<T, E>>,
+) -> Result<T> {
+    let result = timeout(HISTORY_DEADLINE, call).await;
+    result
+        .context("the cluster is not responding")?
+        .map_err(Into::into)
+}
 
 /// The last successful reading, and the error of a later one.
 pub(super) struct Feed(Mutex<(Arc<Data>, Option<String>)>);
@@ -64,7 +74,7 @@ impl Feed {
             Some(format!(
                 "It was read {} ago. {}",
                 ago(age).to_lowercase(),
-                crate::output::title(error.as_deref().unwrap_or("the cluster does not answer."))
+                crate::output::title(error.as_deref().unwrap_or("the cluster is not responding."))
             ))
         } else {
             let has_leader = data
@@ -91,7 +101,7 @@ impl Feed {
                 };
                 timeout(READ_DEADLINE, Data::read(client, events))
                     .await
-                    .map_err(|_| anyhow::anyhow!("the cluster does not answer."))?
+                    .map_err(|_| anyhow::anyhow!("the cluster is not responding."))?
             };
             let next = read.await.map_or_else(
                 |error| (last.clone(), Some(format!("{error:#}"))),

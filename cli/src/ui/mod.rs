@@ -20,7 +20,9 @@ mod lists;
 mod logs;
 mod overview;
 mod parts;
+mod requests;
 mod service;
+mod stacks;
 
 use std::net::Ipv4Addr;
 use std::sync::Arc;
@@ -30,12 +32,13 @@ use axum::Router;
 use axum::extract::{Request, State};
 use axum::http::{Method, StatusCode, header};
 use axum::response::{Html, IntoResponse, Response};
+use futures_util::future::OptionFuture;
 use maud::html;
 use ring::digest::{SHA256, digest};
 use swarmlet_proto::v1::read_history_request::Subject;
 use tokio::net::TcpListener;
 
-use self::feed::Feed;
+use self::feed::{Feed, in_time};
 use self::parts::View;
 use crate::args::UiArgs;
 use crate::output::print;
@@ -50,6 +53,10 @@ const HEADERS: [(&str, &str); 4] = [
     ("x-content-type-options", "nosniff"),
     ("cache-control", "no-store"),
 ];
+
+/// The failed requests that their page and the page of a service show. `swarmlet route logs` has more.
+const REQUESTS: usize = 100;
+const REQUESTS_OF_SERVICE: usize = 10;
 
 struct Site {
     token: String,
@@ -154,22 +161,40 @@ impl Site {
             now: swarmlet_proto::clock::now(),
         };
         let history = |subject| data.history(subject, view.range.1);
+        let failed = |service, count| in_time(requests::read(&data.client, service, count));
         let (services, nodes) = (&data.lists.services, &data.lists.nodes);
         let (title, content) = match path {
             [] => ("Overview", overview::page(&view, &history(None).await)),
+            ["requests"] => {
+                let list = requests::list(&view, &failed("", REQUESTS).await);
+                ("Failed requests", html! { h1 { "Failed requests" } (list) })
+            }
             ["volumes"] => ("Volumes", lists::volumes(&view)),
             ["events"] => ("Events", lists::events(&view)),
             ["services", name]
                 if let Some(service) = services.iter().find(|it| it.spec.name == *name) =>
             {
+                let has_requests = service
+                    .spec
+                    .ports
+                    .iter()
+                    .any(|port| port.options.reads_http());
+                let (history, failed) = tokio::join!(
+                    history(Some(Subject::ServiceName((*name).to_owned()))),
+                    OptionFuture::from(has_requests.then(|| failed(name, REQUESTS_OF_SERVICE))),
+                );
                 (
                     *name,
-                    service::page(
-                        &view,
-                        service,
-                        &history(Some(Subject::ServiceName((*name).to_owned()))).await,
-                    ),
+                    service::page(&view, service, &history, failed.as_ref()),
                 )
+            }
+            ["stacks", name]
+                if services
+                    .iter()
+                    .any(|service| stacks::stack_of(service) == Some(name)) =>
+            {
+                let deployments = in_time(data.client.deployments(Some(name))).await;
+                (*name, stacks::page(&view, name, &deployments))
             }
             ["hosts", id]
                 if let Some(host) = nodes.iter().find(|it| it.node.id.as_str() == *id) =>

@@ -4,8 +4,9 @@ use maud::{Markup, html};
 use swarmlet_proto::v1::ReadHistoryResponse;
 
 use super::chart;
-use super::parts::{View, advice, class, meter, state, table};
-use crate::output::{counted, title};
+use super::parts::{View, advice, class, meter, state, steps, table};
+use super::stacks::{self, addresses, stack_of};
+use crate::output::counted;
 use crate::top::hosts::{self, HostColumn};
 use crate::top::model::{Level, summary};
 use crate::top::problems::{self, Problem};
@@ -19,11 +20,31 @@ const EVENTS: usize = 8;
 pub(super) fn page(view: &View<'_>, history: &ReadHistoryResponse) -> Markup {
     let lists = &view.data.lists;
     let lines = services::lines(lists, view.now);
+    html! {
+        (verdict(view, &lines))
+        (stacks::section(view))
+        section #services { h2 { "Services" } (service_table(view, &lines)) }
+        (chart::section(view, history))
+        section {
+            h2 { "Hosts" }
+            div.hosts { @for column in hosts::columns(&lists.nodes, &lists.tasks, view.now) { (host(view, &column)) } }
+        }
+        section { h2 { "Latest changes" } (view.events(EVENTS, |it| it.kind != "task")) }
+    }
+}
+
+pub(super) fn service_table(view: &View<'_>, lines: &[ServiceLine]) -> Markup {
+    let lists = &view.data.lists;
     let rows = html! {
-        @for line in &lines {
-            @let is_published = lists.services.iter().any(|it| it.id == line.id && !it.spec.ports.is_empty());
+        @for line in lines {
+            @let service = lists.services.iter().find(|service| service.id == line.id);
+            @let is_published = service.is_some_and(|service| !service.spec.ports.is_empty());
             tr {
-                th { a href={ "services/" (line.name) } { (line.name) } }
+                th {
+                    a href={ "services/" (line.name) } { (line.name) }
+                    // The table of stacks has the addresses of their services.
+                    @if let Some(service) = service.filter(|service| stack_of(service).is_none()) { small { (addresses(service)) } }
+                }
                 // The cause of a trouble is at the top of the page.
                 td { (state(line.level, line.state.split(':').next().unwrap_or_default())) }
                 td { (line.tasks) }
@@ -36,16 +57,11 @@ pub(super) fn page(view: &View<'_>, history: &ReadHistoryResponse) -> Markup {
     let headers = [
         "Service", "State", "Tasks", "Requests", "Errors", "p95", "CPU", "Memory",
     ];
-    html! {
-        (verdict(view, &lines))
-        section #services { h2 { "Services" } (table(&headers, &rows, "No services yet. Deploy a Compose file with `swarmlet stack deploy`.")) }
-        (chart::section(view, history))
-        section {
-            h2 { "Hosts" }
-            div.hosts { @for column in hosts::columns(&lists.nodes, &lists.tasks, view.now) { (host(view, &column)) } }
-        }
-        section { h2 { "Latest changes" } (view.events(EVENTS, |it| it.kind != "task")) }
-    }
+    table(
+        &headers,
+        &rows,
+        "No services yet. Deploy a Compose file with `swarmlet stack deploy`.",
+    )
 }
 
 fn verdict(view: &View<'_>, lines: &[ServiceLine]) -> Markup {
@@ -63,6 +79,7 @@ fn verdict(view: &View<'_>, lines: &[ServiceLine]) -> Markup {
             problems.push(Problem {
                 level: line.level,
                 is_outage: false,
+                is_warning: false,
                 text,
                 remedy,
                 service: Some(line.name.clone()),
@@ -83,6 +100,9 @@ fn verdict(view: &View<'_>, lines: &[ServiceLine]) -> Markup {
             Level::Busy,
             format!("{} to watch", counted(problems.len(), "change")),
         ),
+        count if problems.iter().all(|problem| colour(problem) != Level::Bad) => {
+            (Level::Busy, counted(count, "warning"))
+        }
         count => (Level::Bad, counted(count, "problem")),
     };
     html! {
@@ -90,16 +110,25 @@ fn verdict(view: &View<'_>, lines: &[ServiceLine]) -> Markup {
             h1.state.(class(level)) { (headline) }
             p.quiet { (summary(&view.data.lists)) }
             @for problem in &problems {
-                div.card.problem.(class(problem.level)) {
+                div.card.problem.(class(colour(problem))) {
                     @if problem.is_outage { strong { "Outage: " } }
                     @if let Some(name) = &problem.service {
                         a href={ "services/" (name) } { (name) } ": "
-                        (problem.text.split_once(": ").map_or("", |(_, cause)| cause))
-                    } @else { (problem.text) }
-                    @if !problem.remedy.is_empty() { p.quiet { (advice(&title(&problem.remedy))) } }
+                        (advice(problem.text.split_once(": ").map_or("", |(_, cause)| cause)))
+                    } @else { (advice(&problem.text)) }
+                    @if !problem.remedy.is_empty() { (steps(&problem.remedy)) }
                 }
             }
         }
+    }
+}
+
+/// A warning must not look like an outage.
+fn colour(problem: &Problem) -> Level {
+    if problem.is_warning {
+        Level::Busy
+    } else {
+        problem.level
     }
 }
 

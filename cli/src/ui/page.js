@@ -46,7 +46,7 @@ async function refresh() {
       [...(section?.querySelectorAll("a") ?? [])].find((other) => other.getAttribute("href") === link)?.focus({ preventScroll: true });
     }
   } catch {
-    document.querySelector("#stale span")?.replaceChildren("swarmlet ui does not answer. Start it again, and open its new address.");
+    document.querySelector("#stale span")?.replaceChildren("swarmlet ui is not responding. Start it again, and open its new address.");
     document.querySelector("#stale")?.removeAttribute("hidden");
   }
 }

@@ -1,12 +1,12 @@
 //! The frame of every page, and the parts that several pages have.
 
 use maud::{DOCTYPE, Markup, html};
-use swarmlet_core::model::{Task, Timestamp};
+use swarmlet_core::model::{RestartCondition, ServiceSpec, Task, TaskState, Timestamp};
 use swarmlet_proto::v1;
 
 use super::feed::Data;
 use crate::output::usage::{self, cores, memory, or_dash};
-use crate::output::{ago, natural, without_digest};
+use crate::output::{ago, natural, title, without_digest};
 use crate::top::events::{event_line, time};
 use crate::top::model::Level;
 use crate::top::{hosts, services};
@@ -44,7 +44,7 @@ impl View<'_> {
                     header {
                         b { img src="icon.svg" alt=""; "swarmlet" }
                         nav {
-                            @for (path, name) in [("", "Overview"), ("volumes", "Volumes"), ("events", "Events")] {
+                            @for (path, name) in [("", "Overview"), ("requests", "Failed requests"), ("volumes", "Volumes"), ("events", "Events")] {
                                 a href={ "./" (path) } aria-current=[(self.path == path).then_some("page")] { (name) }
                             }
                         }
@@ -100,7 +100,8 @@ impl View<'_> {
         let rows = html! {
             @for task in live.iter().chain(ended.iter().take(ENDED_TASKS)) {
                 @let node = nodes().find(|it| task.node.as_ref() == Some(&it.id));
-                @let release = lists.services.iter().find(|it| it.id == task.service && it.undecided_release().is_some());
+                @let service = lists.services.iter().find(|service| service.id == task.service);
+                @let release = service.filter(|service| service.undecided_release().is_some());
                 @for part in task.parts().take(if task.is_live() { usize::MAX } else { 1 }) {
                     tr.quiet[!task.is_live()] {
                         th {
@@ -111,6 +112,9 @@ impl View<'_> {
                         }
                         td.wide {
                             @if services::has_failed(task) { (state(Level::Bad, &task.status.state.to_string())) }
+                            @else if service.is_some_and(|service| has_crashed(&service.spec, task)) {
+                                (state(Level::Bad, "exited: exit code 0, but the service should keep running"))
+                            }
                             @else if !task.is_live() { (task.status.state) }
                             @else if node.is_some_and(|it| !it.is_ready()) { (state(Level::Bad, "host lost")) }
                             @else { (state(hosts::of(task), &task.status.state.to_string())) }
@@ -133,6 +137,12 @@ impl View<'_> {
             "No tasks.",
         )
     }
+}
+
+/// Whether a container that should keep running has exited with code 0. Docker calls this state `complete`.
+fn has_crashed(service: &ServiceSpec, task: &Task) -> bool {
+    let is_restarted = task.spec.restart.condition() == RestartCondition::Any;
+    task.status.state == TaskState::Complete && is_restarted && !service.mode.is_job()
 }
 
 /// A table that scrolls in a narrow window.
@@ -164,6 +174,17 @@ pub(super) fn class(level: Level) -> &'static str {
 /// A text with commands between backticks.
 pub(super) fn advice(text: &str) -> Markup {
     html! { @for (position, part) in text.split('`').enumerate() { @if position % 2 == 1 { code { (part) } } @else { (part) } } }
+}
+
+/// An advice, with each step in a row.
+pub(super) fn steps(text: &str) -> Markup {
+    html! {
+        ul.steps {
+            @for step in crate::advice::steps(text) {
+                li { (advice(&title(step.text))) @if let Some(command) = step.command { ": " code { (command) } } }
+            }
+        }
+    }
 }
 
 pub(super) fn meter(value: u64, most: u64) -> Markup {

@@ -5,8 +5,10 @@ use swarmlet_core::model::{Release, Served, Service, TaskState};
 use swarmlet_proto::v1::{Event, ReadHistoryResponse};
 
 use super::chart;
-use super::parts::{View, advice, state, table};
-use crate::output::{title, without_digest};
+use super::parts::{View, state, steps, table};
+use super::requests::{self, FailedRequests};
+use super::stacks::{addresses, stack_of};
+use crate::output::without_digest;
 use crate::top::services;
 
 const EVENTS: usize = 15;
@@ -17,7 +19,12 @@ const ROUTINE: [&str; 4] = ["create", "assign", "drain", "stop"];
 /// The position of the latency bound that the comparison shows.
 const SLOW: usize = 2;
 
-pub(super) fn page(view: &View<'_>, service: &Service, history: &ReadHistoryResponse) -> Markup {
+pub(super) fn page(
+    view: &View<'_>,
+    service: &Service,
+    history: &ReadHistoryResponse,
+    failed: Option<&anyhow::Result<FailedRequests>>,
+) -> Markup {
     let (line, spec) = (
         services::line(service, &view.data.lists, view.now),
         &service.spec,
@@ -33,16 +40,18 @@ pub(super) fn page(view: &View<'_>, service: &Service, history: &ReadHistoryResp
         section #verdict {
             h1 { (spec.name) }
             p { (state(line.level, &line.state)) }
-            @if let Some(text) = &line.advice { p { (advice(&title(text))) } }
+            @if let Some(text) = &line.advice { (steps(text)) }
             p.quiet {
                 (line.tasks) " tasks"
                 @for container in &spec.task.containers { " · " (without_digest(&container.image)) }
-                @for range in swarmlet_core::model::PortSpec::ranges(&spec.ports) { " · port " (range.published.to_string()) " → " (range.targets.to_string()) }
+                @if let Some(stack) = stack_of(service) { " · stack " a href={ "stacks/" (stack) } { (stack) } }
             }
+            p { (addresses(service)) }
             @if let Some(release) = service.undecided_release() { (comparison(view, service, release)) }
         }
         (chart::section(view, history))
         section #tasks { h2 { "Tasks" } (view.tasks(|it| it.service == service.id)) }
+        section #requests hidden[failed.is_none()] { @if let Some(failed) = failed { h2 { "Failed requests" } (requests::list(view, failed)) } }
         // The script fills this section, and leaves it alone when it refreshes the others.
         section #logs {
             div.heading {

@@ -104,7 +104,23 @@ def failing_canary(page):
     page.get_by_role("searchbox").fill("checkout 500")
     page.reload()
     expect(page.locator(".lines div:visible").first).to_contain_text("GET /checkout 500")
+    expect(page.locator("#requests tr", has_text="GET shop.test/checkout").first).to_contain_text("500")
+    expect(page.locator("#verdict").get_by_role("link", name="http://shop.test")).to_be_visible()
+    expect(page.locator("figure .axis").first).to_contain_text(re.compile(r"\d\d:\d\d.*\d\d:\d\d"))
     shoot(page, "rolled-back")
+
+
+def stack_and_crash(page):
+    page.locator("#verdict").get_by_role("link", name="shop", exact=True).click()
+    expect(page.locator("#deployments tr", has_text="#1")).to_contain_text("succeeded")
+    shoot(page, "stack")
+    swarmlet("service create -d --no-resolve-image --name quits --entrypoint true programs")
+    page.get_by_role("link", name="Overview").click()
+    page.locator("#services").get_by_role("link", name="quits").click()
+    expect(page.locator("#tasks .state.bad").first).to_have_text("exited")
+    expect(page.locator("#tasks")).not_to_contain_text("complete")
+    expect(page.locator(".events")).to_contain_text("Task quits.1 exited with code 0 on host")
+    swarmlet("service rm quits")
 
 
 def lost_host(page):
@@ -128,7 +144,7 @@ with sync_playwright() as playwright:
         page.on("console", lambda message: faults.append(message.text))
         page.on("request", lambda request: request.url.startswith(url) or faults.append(request.url))
         page.goto(url)
-        for step in [scale_and_search, database, failing_canary, lost_host]:
+        for step in [scale_and_search, database, failing_canary, stack_and_crash, lost_host]:
             step(page)
         assert not faults, faults
     expect(page.locator("#stale")).to_be_visible()
