@@ -1,6 +1,6 @@
 //! Applications from Debian's packages, whose parts run on three hosts.
 //!
-//! A user's commands are those of `docs/guides/networks.md`: the tests run its examples as they are.
+//! The tests run the examples of `docs/guides/database-clusters.md` as they are.
 
 mod postgresql;
 mod rabbitmq;
@@ -14,7 +14,7 @@ use swarmlet_integration_tests::{measured::within, swarmlet_binary, wait_until};
 
 use crate::cluster::{Cluster, LATER};
 
-const DOCUMENT: &str = include_str!("../../../../docs/guides/networks.md");
+const DOCUMENT: &str = include_str!("../../../../docs/guides/database-clusters.md");
 
 /// On a machine with many other processes, three nodes of RabbitMQ took more than three minutes.
 const SECTION_LIMIT: Duration = Duration::from_secs(300);
@@ -25,8 +25,8 @@ const TAKEOVER_LIMIT: Duration = Duration::from_secs(15);
 /// Runs the commands of a section, after the replacement of a text.
 fn type_section(cluster: &Cluster, heading: &str, replace: (&str, &str)) -> Result<()> {
     let (_, section) = DOCUMENT
-        .split_once(&format!("\n### {heading}\n"))
-        .with_context(|| format!("docs/guides/networks.md has no section {heading}"))?;
+        .split_once(&format!("\n## {heading}\n"))
+        .with_context(|| format!("docs/guides/database-clusters.md has no section {heading}"))?;
     let block = section.split("```").nth(1).context("no commands")?;
     let commands = block.trim_start_matches("console");
     let commands = commands.replace("\n$ ", "\n").replace(replace.0, replace.1);
