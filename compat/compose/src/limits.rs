@@ -1,4 +1,4 @@
-//! Limits that keep a small file from taking much time or memory. `docs/guides/compose.md` lists them.
+//! Limits that keep a small file from taking much time or memory. `docs/reference/compose.md` lists them.
 //!
 //! Aliases, variables, `extends` and `include` all multiply their input. Each of them pays for its copies from one
 //! [`Budget`], so that they cannot multiply each other either.

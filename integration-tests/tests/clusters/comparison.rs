@@ -22,7 +22,7 @@ use swarmlet_integration_tests::{NameServer, alone, swarmlet_binary};
 use crate::{cluster::Cluster, images::derive_image};
 
 const HOME: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/comparison");
-const MANUAL: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/guides/compose.md");
+const MANUAL: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/compose.md");
 const COMPOSE: &str = "/var/cache/swarmlet-tests/compose/bin/docker-compose";
 const ETCD: &str = "/var/cache/swarmlet-tests/etcd/usr/bin";
 

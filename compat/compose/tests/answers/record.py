@@ -5,7 +5,7 @@
 
 The arguments are the command of Compose, which needs no engine for this. The first line of the output has its version,
 and each other line has one case. Inputs that Compose refuses are left out, and so are the differences that
-docs/guides/compose.md lists. SEED and COUNT in the environment choose other inputs, or more of them.
+docs/reference/compose.md lists. SEED and COUNT in the environment choose other inputs, or more of them.
 COMPOSE_VERSION names the version of a build that does not know it.
 """
 
