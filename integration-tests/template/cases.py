@@ -261,7 +261,7 @@ class Cases(unittest.TestCase):
 
     def test_commands_of_the_cli_page(self) -> None:
         directory = REPOSITORY / "docs/aws"
-        page = (REPOSITORY / "docs/guides/aws-cli.md").read_text()
+        page = (REPOSITORY / "docs/reference/aws-cli.md").read_text()
         (commands,) = re.findall(r"```sh\n(.*?)```", page, re.DOTALL)
         run("sh", "-ec", commands, cwd=directory)
         self.assertEqual(list(groups()), ["swarmlet-prod"])
