@@ -14,7 +14,7 @@ use crate::cluster::{Cluster, SOON};
 const SCRIPTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/clusters/docker_tools");
 
 /// Names the tests of docker-py that fail.
-const GUIDE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/guides/docker.md");
+const GUIDE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/docker.md");
 
 /// The longest script takes a minute on an idle machine.
 const LIMIT: Duration = Duration::from_secs(600);

@@ -231,10 +231,10 @@ fn follow_the_page(cluster: &Cluster) -> Result<()> {
     };
     let first = &cluster.hosts[0];
     for text in [
-        between("## From Docker Swarm", "### The way back")?,
-        between("### The way back", "### Finish")?,
-        between("**3. Deploy it.**", "### The way back")?,
-        between("### Finish", "### What is imported")?,
+        between("## From Docker Swarm", "### Return to Docker Swarm")?,
+        between("### Return to Docker Swarm", "### Finish")?,
+        between("**3. Deploy the stack.**", "### Return to Docker Swarm")?,
+        between("### Finish", "## From ECS")?,
     ] {
         for step in steps(text) {
             let Step::Type(command) = step else { continue };
