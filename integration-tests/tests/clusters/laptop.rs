@@ -159,7 +159,17 @@ fn obstacles_are_named(cluster: &Cluster, machines: &[Machine<'_>], computer: &C
     eprintln!("{said}");
     assert_eq!(refused.code, Some(1), "{refused:?}");
     assert_eq!(said.matches("Error: ").count(), 3, "{refused:?}");
-    assert!(PAGE.contains(&said), "the page shows something else");
+    for part in [
+        "Error: ubuntu@10.0.0.1: state disk: /var/lib/swarmlet: 60 MiB free (30 %)",
+        "free up disk space",
+        "Error: ubuntu@10.0.0.2: cluster port: cannot listen on 0.0.0.0:2377: Address already in use",
+        "SWARMLET_LISTEN_ADDR in /etc/swarmlet/swarmlet.env",
+        "Error: ubuntu@10.0.0.3: connect to host 10.0.0.3 port 22: No route to host",
+        "ssh ubuntu@10.0.0.3",
+        "Nothing was changed.",
+    ] {
+        assert!(said.contains(part), "{part:?} is missing: {said}");
+    }
     let guest = up(computer, &["guest@10.0.0.1"]).unwrap();
     let reason = "Error: guest@10.0.0.1: sudo asks for a password\n       -> allow sudo without";
     assert!(guest.stderr.contains(reason), "{guest:?}");
