@@ -84,7 +84,7 @@ fn dockers(error: &clap::Error) -> Option<String> {
         .next()?;
     (error.kind() == ErrorKind::UnknownArgument && DOCKERS_FLAGS.contains(&flag)).then(|| {
         format!(
-            "error: swarmlet does not support --{flag} of Docker Swarm: see docs/guides/docker.md"
+            "error: swarmlet does not support --{flag} of Docker Swarm: see docs/reference/docker.md#not-supported"
         )
     })
 }
@@ -239,7 +239,7 @@ mod tests {
         };
         check(
             "swarmlet init --autolock",
-            "error: swarmlet does not support --autolock of Docker Swarm: see docs/guides/docker.md",
+            "error: swarmlet does not support --autolock of Docker Swarm: see docs/reference/docker.md#not-supported",
         );
         check(
             "swarmlet swarm init",

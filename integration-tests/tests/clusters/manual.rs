@@ -48,7 +48,10 @@ const PAGES: &[(&str, Example)] = &[
     ("docs/guides/volumes.md", RunsAfter(NO_SERVICES)),
     ("docs/guides/networks.md", RunsAfter(NO_SERVICES)),
     ("docs/guides/docker.md", RunsAfter(NO_SERVICES)),
-    ("docs/guides/ports.md#routes", RunsAfter(NO_SERVICES)),
+    (
+        "docs/guides/https.md#route-by-host-name-and-path",
+        RunsAfter(NO_SERVICES),
+    ),
     (
         "docs/guides/applications.md#sticky-sessions",
         RunsAfter(NO_SERVICES),
@@ -73,12 +76,12 @@ const PAGES: &[(&str, Example)] = &[
     ("docs/guides/operation.md", RunsAfter(AS_IT_IS)),
     ("docs/guides/backups.md", RunsAfter(AS_IT_IS)),
     (
-        "docs/reference/backup-storage.md",
+        "docs/reference/backups.md",
         DoesNotRun("begins with tables: `backup_key` of cli/tests/daemons replaces the key"),
     ),
     ("docs/guides/install.md", RunsAfter(NO_CLUSTER)),
     (
-        "docs/guides/compose.md#sidecars",
+        "docs/guides/compose.md#add-a-sidecar",
         DoesNotRun("needs the reader's application: `stacks::sidecar` runs one behind nginx"),
     ),
     (
@@ -105,7 +108,7 @@ const PAGES: &[(&str, Example)] = &[
         ),
     ),
     (
-        "docs/guides/aws-cli.md",
+        "docs/reference/aws-cli.md",
         DoesNotRun("needs AWS: `make test-template` runs it against moto"),
     ),
     (
@@ -121,7 +124,7 @@ const PAGES: &[(&str, Example)] = &[
         DoesNotRun("needs AWS: `aws::roles` and `aws::laptop` use a fake"),
     ),
     (
-        "docs/guides/aws-scaling.md",
+        "docs/reference/aws.md#scaling-of-hosts",
         DoesNotRun("needs AWS: `aws::hosts` uses a fake"),
     ),
     (
@@ -135,17 +138,17 @@ const PAGES: &[(&str, Example)] = &[
         ),
     ),
     (
-        "docs/guides/deployments.md#canary-and-blue-green",
+        "docs/guides/canary.md",
         DoesNotRun(
             "needs a version that fails, and traffic: `updates::releases` runs its commands",
         ),
     ),
     (
-        "docs/guides/volume-backups.md#back-up-a-volume",
+        "docs/guides/backups.md#back-up-a-volume-to-a-file",
         DoesNotRun("needs a database: `volume_data` runs its commands with PostgreSQL"),
     ),
     (
-        "docs/reference/dump-commands.md",
+        "docs/reference/backups.md",
         DoesNotRun("needs databases: `recovery` runs both named pairs"),
     ),
     (

@@ -44,7 +44,7 @@ pub enum DeployError {
     #[error("there is no cluster {0} in this account and region: the SSM parameter {parameter} does not exist", parameter = .0.parameter())]
     NoCluster(ClusterName),
     #[error(
-        "the SSM document {DOCUMENT} does not exist: create it as docs/guides/aws.md describes"
+        "the SSM document {DOCUMENT} does not exist: create it as docs/reference/aws-cli.md describes"
     )]
     NoDocument,
     #[error(

@@ -205,7 +205,7 @@ pub(super) async fn bucket(client: &Client, nodes: &[Node]) -> Result<Option<Che
             Err(error) => {
                 let advice = Advice::new(
                     "the bucket is missing or unreachable, or the managers lack a permission",
-                    "compare the bucket and the managers' policy with docs/reference/backup-storage.md",
+                    "compare the bucket and the managers' policy with docs/reference/backups.md",
                 );
                 Subject::Bucket.failed(&leader, error.to_string(), advice)
             }

@@ -101,7 +101,7 @@ pub(super) async fn store_key(name: &ClusterName, aws: &Aws, client: &Client) ->
     stored.await.with_context(|| {
         format!(
             "the cluster runs, but cannot be restored from a backup until its key is in the parameter {}, encrypted \
-             with the KMS key {} (see docs/guides/backups.md)",
+             with the KMS key {} (see docs/reference/backups.md#automatic-restore-on-aws)",
             name.key_parameter(),
             name.kms_alias()
         )

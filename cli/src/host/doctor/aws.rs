@@ -33,7 +33,7 @@ pub(super) async fn look(case: &Case) -> Vec<Finding> {
     findings.push(Finding::warning(
         SUBJECT,
         format!("cannot check the instance: {reason}"),
-        "see docs/guides/aws.md for the IAM policy",
+        "see docs/reference/aws-template.md#policies for the IAM policy",
     ));
     findings
 }
@@ -62,7 +62,7 @@ pub(super) async fn backups(case: &Case, socket: &Path) -> Option<Vec<Finding>> 
             "{} is missing, or access to it is denied",
             name.key_parameter()
         );
-        let remedy = "store the backup key in this SSM parameter, so that new hosts can restore the cluster (docs/guides/backups.md)";
+        let remedy = "store the backup key in this SSM parameter, so that new hosts can restore the cluster (docs/reference/backups.md#automatic-restore-on-aws)";
         findings.push(Finding::warning("backups", found, remedy).elsewhere());
     }
     Some(findings)

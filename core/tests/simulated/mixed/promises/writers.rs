@@ -1,7 +1,7 @@
 //! Data has one writer. This watch looks at the containers of the hosts, at the network, and at what the user has said.
 //! It does not ask what the cluster believes about tasks.
 //!
-//! A container is *excused* in the cases that docs/guides/volumes.md names under "One writer":
+//! A container is *excused* in the cases that docs/reference/volumes.md names under "One writer":
 //!
 //! | case | here |
 //! |---|---|
