@@ -308,7 +308,7 @@ mod tests {
         world.report(&id, TaskState::Failed);
         assert_eq!(
             decisions(&world),
-            ["ng.1 - task created: task T of its slot ended (failed); 1 failures in a row"]
+            ["ng.1 - task created: task T of its slot ended (failed); consecutive failures: 1"]
         );
         world.update(1, |spec| spec.task.force_update += 1);
         assert_eq!(

@@ -143,7 +143,7 @@ fn a_failed_task_tells_its_error_and_its_successor_tells_why() {
         events(&mut world, vec![failed]),
         ["task die ng.1 (service=ng, node=n1, state=failed, exitCode=3): exit status 3"]
     );
-    let cause = "task T of its slot ended (failed: exit status 3); 1 failures in a row";
+    let cause = "task T of its slot ended (failed: exit status 3); consecutive failures: 1";
     assert_eq!(
         decided(&mut world),
         [format!(

@@ -120,7 +120,7 @@ impl Plan {
             waits: false,
             version: None,
             effect: Effect::Created,
-            cause: format!("{}; {failures} failures in a row", ended(last)),
+            cause: format!("{}; consecutive failures: {failures}", ended(last)),
             message: if pause.is_zero() {
                 "restarted".to_owned()
             } else {
