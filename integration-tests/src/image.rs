@@ -137,6 +137,21 @@ impl Image {
         Self::of_packages("node", &[&SERVERS[..], &["nodejs"]].concat())
     }
 
+    /// `python`: Python with its PostgreSQL client, and a shell.
+    ///
+    /// # Errors
+    ///
+    /// If one of the packages is not installed.
+    pub fn python() -> Result<Self> {
+        let packages = ["base-files", "busybox-static", "dash", "python3-psycopg2"];
+        Ok(Self {
+            name: "python".to_owned(),
+            instructions: vec!["ENV PATH=/usr/sbin:/usr/bin LANG=C.UTF-8".to_owned()],
+            content: Content::Files(packages::files(&packages)?),
+            entrypoint: Vec::new(),
+        })
+    }
+
     fn of_packages(name: &str, packages: &[&str]) -> Result<Self> {
         let files = packages::files(packages)?;
         let postgresql = packages::postgresql(&files)?.display();

@@ -5,6 +5,7 @@
 
 pub(crate) mod example;
 mod reader;
+mod tutorial;
 
 use std::{collections::BTreeSet, fs, path::Path};
 
@@ -30,6 +31,7 @@ const A_DOCKERFILE: &str = r"printf 'FROM nginx\nCOPY compose.yaml /\n' >Dockerf
 const NO_SERVICES: &str = "swarmlet service ls --quiet | xargs swarmlet service rm";
 const KEY_OF_ALICE: &str = "cp key.pub alice.pub";
 const NO_CLUSTER: &str = "swarmlet down --yes";
+const NO_EXAMPLE: Example = DoesNotRun("explains, and has no first example");
 const ONLY_A_LINK: Example = DoesNotRun("keeps an address that released programs print");
 
 /// Every page, in the order in which the examples run. An entry with an anchor means the example of that section.
@@ -74,10 +76,9 @@ const PAGES: &[(&str, Example)] = &[
         RunsAfter(KEY_OF_ALICE),
     ),
     ("docs/guides/operation.md", RunsAfter(AS_IT_IS)),
-    ("docs/guides/backups.md", RunsAfter(AS_IT_IS)),
     (
-        "docs/reference/backups.md",
-        DoesNotRun("begins with tables: `backup_key` of cli/tests/daemons replaces the key"),
+        "docs/guides/backups.md#back-up-the-cluster-to-a-file",
+        RunsAfter(AS_IT_IS),
     ),
     ("docs/guides/install.md", RunsAfter(NO_CLUSTER)),
     (
@@ -124,10 +125,6 @@ const PAGES: &[(&str, Example)] = &[
         DoesNotRun("needs AWS: `aws::roles` and `aws::laptop` use a fake"),
     ),
     (
-        "docs/reference/aws.md#scaling-of-hosts",
-        DoesNotRun("needs AWS: `aws::hosts` uses a fake"),
-    ),
-    (
         "docs/guides/jobs.md#scheduled-jobs",
         DoesNotRun("waits for the night: `stacks::nightly_dump` runs its example every minute"),
     ),
@@ -142,14 +139,6 @@ const PAGES: &[(&str, Example)] = &[
         DoesNotRun(
             "needs a version that fails, and traffic: `updates::releases` runs its commands",
         ),
-    ),
-    (
-        "docs/guides/backups.md#back-up-a-volume-to-a-file",
-        DoesNotRun("needs a database: `volume_data` runs its commands with PostgreSQL"),
-    ),
-    (
-        "docs/reference/backups.md",
-        DoesNotRun("needs databases: `recovery` runs both named pairs"),
     ),
     (
         "docs/guides/emergencies.md",
@@ -171,6 +160,37 @@ const PAGES: &[(&str, Example)] = &[
         "docs/reference/reliability.md",
         DoesNotRun("its commands run the tests on hosts"),
     ),
+    (
+        "docs/tutorial.md",
+        DoesNotRun("needs its own hosts: `tutorial` runs all of it"),
+    ),
+    (
+        "docs/examples/README.md",
+        DoesNotRun("needs more images: `tutorial` runs all of it"),
+    ),
+    (
+        "docs/guides/database-clusters.md",
+        DoesNotRun("needs databases: `network::applications` runs its sections"),
+    ),
+    (
+        "docs/guides/upgrades.md",
+        DoesNotRun("needs two versions: `upgrade` has the releases"),
+    ),
+    ("docs/concepts.md", NO_EXAMPLE),
+    ("docs/comparison.md", NO_EXAMPLE),
+    ("docs/reference/aws.md", NO_EXAMPLE),
+    ("docs/reference/backups.md", NO_EXAMPLE),
+    ("docs/reference/command-line.md", NO_EXAMPLE),
+    ("docs/reference/compose.md", NO_EXAMPLE),
+    ("docs/reference/deployments.md", NO_EXAMPLE),
+    ("docs/reference/docker.md", NO_EXAMPLE),
+    ("docs/reference/events.md", NO_EXAMPLE),
+    ("docs/reference/images.md", NO_EXAMPLE),
+    ("docs/reference/networks.md", NO_EXAMPLE),
+    ("docs/reference/ports.md", NO_EXAMPLE),
+    ("docs/reference/secrets.md", NO_EXAMPLE),
+    ("docs/reference/services.md", NO_EXAMPLE),
+    ("docs/reference/volumes.md", NO_EXAMPLE),
     ("docs/aws.md", ONLY_A_LINK),
     ("docs/backups.md", ONLY_A_LINK),
     ("docs/docker.md", ONLY_A_LINK),

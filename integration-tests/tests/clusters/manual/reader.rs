@@ -7,6 +7,7 @@
 //! | Let's Encrypt, and DNS records for `shop.example.com` | Pebble, and settings of `curl` |
 //! | the computer's Docker, for builds | the engine of the first host |
 //! | `make` | [`MAKE`] |
+//! | `poweroff` | the host's cable is pulled, and its processes are killed |
 
 use std::{fs, os::unix::fs::PermissionsExt, process::Stdio};
 
@@ -18,7 +19,7 @@ use super::{
     example::{Command, Step},
 };
 use crate::{
-    cluster::{Cluster, SOON},
+    cluster::{Cluster, LATER, SOON},
     https::{Authority, start_authority},
     laptop::{self, computer, computer::Computer},
     package::machine::Machine,
@@ -52,6 +53,8 @@ pub(super) struct Reader<'a> {
     computer: Computer<'a>,
     machines: Vec<Machine<'a>>,
     authority: Authority,
+    /// The working directory, below the home directory.
+    folder: &'static str,
 }
 
 impl<'a> Reader<'a> {
@@ -59,6 +62,7 @@ impl<'a> Reader<'a> {
         cluster.hosts.iter().try_for_each(provide_images)?;
         let computer = Computer::new(cluster.hosts.client())?;
         let machines = laptop::ready_machines(cluster, &computer)?;
+        machines.iter().try_for_each(Machine::share_volumes)?;
 
         let authority = start_authority(cluster, computer.directory())?;
         let (root, host) = (&authority.root, cluster.hosts[1].address());
@@ -73,6 +77,7 @@ impl<'a> Reader<'a> {
             computer,
             machines,
             authority,
+            folder: ".",
         };
         for host in cluster.hosts.iter() {
             let line = format!("ssh ubuntu@{} true", host.address());
@@ -89,7 +94,9 @@ impl<'a> Reader<'a> {
         ensure!(has_command, "the page does not begin with an example");
         let mut background = Vec::new();
         let result = steps.iter().try_for_each(|step| match step {
-            Step::Write { name, text } => self.computer.write(name, &for_hosts(text)),
+            Step::Write { name, text } => self
+                .computer
+                .write(&format!("{}/{name}", self.folder), &for_hosts(text)),
             Step::Type(command) => match command.line.strip_suffix(" &") {
                 Some(line) => {
                     let words = self.shell(&format!("exec {}", for_hosts(line)));
@@ -106,6 +113,18 @@ impl<'a> Reader<'a> {
         result
     }
 
+    /// Changes to a new directory, with the content of a folder of the repository if there is one.
+    pub(super) fn enter(&mut self, folder: &'static str, content: Option<&str>) -> Result<()> {
+        self.folder = ".";
+        let line = match content {
+            Some(content) => format!("cp -r '{ROOT}/{content}' {folder}"),
+            None => format!("mkdir {folder}"),
+        };
+        self.type_in(&line)?.success()?;
+        self.folder = folder;
+        Ok(())
+    }
+
     /// Types a line on the computer.
     pub(super) fn type_in(&self, line: &str) -> Result<Output> {
         let words = self.shell(line);
@@ -119,7 +138,8 @@ impl<'a> Reader<'a> {
     fn check(&self, command: &Command) -> Result<()> {
         let line = for_hosts(&command.line);
         let output = match command.host.as_str() {
-            "" if line.starts_with("swarmlet stack deploy") => {
+            "" if line.ends_with(" sudo poweroff") => return self.power_off(&line),
+            "" if line.contains("swarmlet stack deploy") => {
                 let engine = self.cluster.hosts[0].engine().socket();
                 self.type_in(&format!("DOCKER_HOST=unix://{} {line}", engine.display()))?
             }
@@ -143,10 +163,25 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
+    /// Machines have no init that could do it. Returns when the cluster has replaced the tasks, as a reader would wait.
+    fn power_off(&self, line: &str) -> Result<()> {
+        let mut hosts = self.cluster.hosts.iter();
+        let host = hosts.find(|host| line.contains(&format!("@{} ", host.address())));
+        let host = host.with_context(|| format!("`{line}` names no host"))?;
+        self.cluster.hosts.disconnect(host)?;
+        host.pull_the_plug()?;
+        wait_until(LATER, "the replacement of its tasks", || {
+            let line = "swarmlet node ls; swarmlet service ls";
+            let lists = self.type_in(line)?.success()?;
+            Ok((lists.contains(" Down ") && !lists.contains(" starting")).then_some(()))
+        })
+    }
+
     /// The words that run a line in a shell whose home is the computer's directory.
     fn shell(&self, line: &str) -> [String; 3] {
         let settings = format!(
-            "set -eo pipefail; export HOME=$PWD CURL_HOME=$PWD PATH=$PWD/.local/bin:$PATH MAKEFILE='{ROOT}/Makefile'"
+            "set -eo pipefail; export HOME=$PWD CURL_HOME=$PWD PATH=$PWD/.local/bin:$PATH MAKEFILE='{ROOT}/Makefile'; cd {}",
+            self.folder
         );
         ["bash", "-c", &format!("{settings}\n{line}")].map(str::to_owned)
     }

@@ -133,12 +133,17 @@ impl<'a> Machine<'a> {
         self.host.run("mount", &words)?.success().map(drop)
     }
 
-    /// Lets the machine's daemon see the engine's volumes, and answer the commands that a test types on the host.
-    pub(crate) fn connect_to_host(&self) -> Result<()> {
+    /// Lets the machine's daemon see the engine's volumes.
+    pub(crate) fn share_volumes(&self) -> Result<()> {
         let data = self
             .host
             .docker(&["info", "--format", "{{.DockerRootDir}}"])?;
-        self.share(data.success()?.trim())?;
+        self.share(data.success()?.trim())
+    }
+
+    /// Also lets the machine's daemon answer the commands that a test types on the host.
+    pub(crate) fn connect_to_host(&self) -> Result<()> {
+        self.share_volumes()?;
         let socket = format!("{}/run/swarmlet/swarmlet.sock", self.root);
         Ok(symlink(socket, self.host.socket())?)
     }
