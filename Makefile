@@ -167,7 +167,7 @@ TOGETHER = $(MAKE) --no-print-directory --jobs --output-sync=target
 test: ## Fast and loopback tests, packets on the kernel path, and a tour of the features on hosts (needs root or sudo).
 	$(call stages,test-prepare static test-fast test-loopback test-packets test-tour)
 
-test-long: ## All tests that `make test` leaves out, except those on virtual machines (needs root or sudo, and micromamba).
+test-long: ## All tests that `make test` leaves out, except test-template and those on virtual machines (needs root or sudo, and micromamba).
 	$(call stages,test-prepare-long test-simulation test-slow test-programs test-s3 test-kernel test-docker test-other-hosts test-sid-engine)
 
 test-hosts: ## All tests that need root: those of `make test` and of `make test-long`.
