@@ -10,9 +10,11 @@ use std::{
 
 use anyhow::{Context, Result, bail};
 
+use swarmlet_test_support::advice;
+
 use crate::wait_until;
 
-/// Result of a command.
+/// Result of a command. Each error of swarmlet is in one line, with its advice.
 #[derive(Clone, Debug)]
 pub struct Output {
     /// The command line, for messages.
@@ -78,8 +80,8 @@ pub(crate) fn run(mut command: Command, directory: &Path, limit: Duration) -> Re
         child.wait()?;
     }
     let took = started.elapsed();
-    let stdout = String::from_utf8_lossy(&fs::read(&out)?).into_owned();
-    let stderr = String::from_utf8_lossy(&fs::read(&err)?).into_owned();
+    let stdout = advice::joined(&String::from_utf8_lossy(&fs::read(&out)?));
+    let stderr = advice::joined(&String::from_utf8_lossy(&fs::read(&err)?));
     fs::remove_file(&out)?;
     fs::remove_file(&err)?;
     let status = ended.with_context(|| format!("it wrote: {stdout}{stderr}"))?;

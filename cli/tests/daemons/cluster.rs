@@ -9,6 +9,7 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, kill_process};
+use swarmlet_test_support::advice;
 
 use crate::time_limit::Deadline;
 
@@ -34,7 +35,7 @@ pub(crate) struct Output {
     pub(crate) code: Option<i32>,
     /// What it printed.
     pub(crate) stdout: String,
-    /// What it said.
+    /// What it said, with each error in one line.
     pub(crate) stderr: String,
 }
 
@@ -57,7 +58,7 @@ impl Output {
         Self {
             code: output.status.code(),
             stdout: text(output.stdout),
-            stderr: text(output.stderr),
+            stderr: advice::joined(&text(output.stderr)),
         }
     }
 }

@@ -559,8 +559,8 @@ fn a_failed_update_shows_the_last_lines_of_what_failed() {
         let lines: Vec<&str> = shown.lines().skip(1).collect();
         assert_eq!(
             lines.len(),
-            12,
-            "ten lines, the error and advice: {output:?}"
+            11,
+            "ten lines, and the error with its advice: {output:?}"
         );
         assert!(lines[0].ends_with("    | step 4"), "{output:?}");
         assert!(lines[9].ends_with("    | no database"), "{output:?}");

@@ -272,3 +272,15 @@ fn an_update_that_changes_nothing_restarts_nothing() {
         "Error: the service has no environment variable NOSUCH",
     );
 }
+
+#[test]
+fn an_advised_command_is_on_its_own_line() {
+    let cluster = Cluster::new(1);
+    cluster.init(0);
+    let program = env!("CARGO_BIN_EXE_swarmlet").as_ref();
+    let words = ["service", "create", "--network", "back", "whoami"];
+    let output = cluster.command_of(program, 0, &words).output().unwrap();
+    let expected =
+        "Error: network back not found\n  create it with:\n    swarmlet network create back\n";
+    assert_eq!(String::from_utf8(output.stderr).unwrap(), expected);
+}

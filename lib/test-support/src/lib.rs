@@ -5,6 +5,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
+pub mod advice;
 pub mod interfaces;
 pub mod isolated;
 pub mod machine;

@@ -12,6 +12,7 @@ use std::{
 use anyhow::{Context, Result, ensure};
 use rustix::process::kill_process;
 use swarmlet_integration_tests::{Namespace, Output, Pid, Signal, swarmlet_binary, wait_until};
+use swarmlet_test_support::advice;
 
 use crate::cluster::SOON;
 
@@ -191,8 +192,8 @@ impl<'a> Computer<'a> {
         Ok(Output {
             command: words.join(" "),
             code: output.status.code(),
-            stdout: String::from_utf8_lossy(&output.stdout).into_owned(),
-            stderr: String::from_utf8_lossy(&output.stderr).into_owned(),
+            stdout: advice::joined(&String::from_utf8_lossy(&output.stdout)),
+            stderr: advice::joined(&String::from_utf8_lossy(&output.stderr)),
             took: started.elapsed(),
         })
     }
