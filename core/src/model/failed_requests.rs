@@ -159,9 +159,13 @@ impl fmt::Display for RequestTotals {
 impl fmt::Display for AvoidedTask {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self.reason {
-            OutlierReason::Slow => "avoided: responds much more slowly than the other tasks",
-            OutlierReason::Silent => "avoided: not responding",
-            OutlierReason::Failing => "avoided: fails more requests than the other tasks",
+            OutlierReason::Slow => {
+                "avoided by the balancer: responds much more slowly than the other tasks"
+            }
+            OutlierReason::Silent => "avoided by the balancer: not responding",
+            OutlierReason::Failing => {
+                "avoided by the balancer: fails more requests than the other tasks"
+            }
         })
     }
 }

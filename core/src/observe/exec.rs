@@ -51,7 +51,7 @@ pub enum NoTask {
         volume: String,
     },
     /// The task's container has a copy of a volume that tasks no longer use.
-    #[error("task {task} has an old copy of volume {volume}: try again when a new task runs")]
+    #[error("task {task} uses an outdated copy of volume {volume}: try again when a new task runs")]
     OldCopy {
         /// The task's name.
         task: String,

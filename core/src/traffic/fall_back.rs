@@ -45,7 +45,7 @@ pub(crate) fn admit(
     blocked(state, spec).map_or(Ok(()), |(port, hosts)| {
         Err(InvalidSpec(format!(
             "{cause} needs the proxy, but the firewall of {hosts} blocks TCP port {port}, which only the kernel path \
-             bypasses: open the port there to all addresses, and repeat the command after 15 s"
+             bypasses: open the port in that firewall to all addresses, and repeat the command after 15 s"
         )))
     })
 }

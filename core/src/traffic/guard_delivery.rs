@@ -129,14 +129,14 @@ impl GuardDelivery {
         let cut_off = problems.find(|kind| matches!(kind, ProblemKind::CutOff { .. }));
         let advice = match (diagnosis::reach(state, heard, node), cut_off) {
             _ if node.is_ready() => {
-                "its balancer has not confirmed the guard: on that node, run `swarmlet doctor`"
+                "its balancer has not confirmed the change: on that node, run `swarmlet doctor`"
                     .to_owned()
             }
             (HostReach::Left, _) => return,
             (HostReach::Unreachable, _) => {
                 return self.off.push(format!(
-                    "{at} is unreachable, and does not have the current guard of service {service}: when it \
-                     recovers, it serves its old routes until it reaches a manager"
+                    "{at} is unreachable, and does not have the current password or IP allowlist of service \
+                     {service}: when the node recovers, it serves its old routes until it reaches a manager"
                 ));
             }
             (_, Some(kind)) => format!("it is cut off from the managers: {}", kind.remedy(&at)),
@@ -151,7 +151,7 @@ impl GuardDelivery {
             }
         };
         self.lacking.push(format!(
-            "{at} may still serve service {service} without its current guard; {advice}"
+            "{at} may still serve service {service} without the current password or IP allowlist; {advice}"
         ));
     }
 }

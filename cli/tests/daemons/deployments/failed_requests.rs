@@ -53,8 +53,8 @@ fn a_task_that_fails_is_avoided_and_named_unless_detection_is_off() {
     };
     ask("GET /health?set=503&ms=600000");
     wait_until("the avoidance", || {
-        let (failures, listed) = (failures(), cluster.typed("service ps web"));
-        let is_named = listed.contains("avoided: fails more requests");
+        let (failures, listed) = (failures(), cluster.typed("service ps --no-trunc web"));
+        let is_named = listed.contains("avoided by the balancer: fails more requests");
         (failures <= 1 && is_named).then_some(()).ok_or(listed)
     });
     assert_has(

@@ -154,7 +154,10 @@ fn the_plan_names_a_route_that_relied_on_a_removed_guard() {
     let backup = world.state.clone();
     world.create(2, site);
     let lines = changes::between(&world.state, &backup).concat();
-    assert!(lines.contains("api loses the guard allow"), "{lines}");
+    assert!(
+        lines.contains("api is no longer protected by the option allow"),
+        "{lines}"
+    );
 }
 
 #[test]

@@ -58,7 +58,7 @@ pub(super) fn changed(before: &Node, after: &Node, cause: &str) -> Vec<Draft> {
         _ if before.status.state != after.status.state => after.status.message.clone(),
         notice if *notice == before.lifecycle.notice => cause.to_owned(),
         Some(notice) => notice.to_string(),
-        None => "the notice of its host has ended".to_owned(),
+        None => "the interruption notice for its host no longer applies".to_owned(),
     };
     let is_news = !values.details.is_empty() || !reason.is_empty() || before.spec != after.spec;
     let mut drafts: Vec<Draft> = is_news
@@ -109,7 +109,7 @@ fn ports(before: &Node, after: &Node) -> Vec<Draft> {
     let solved = solved.filter(|port| lacks(port, after)).map(|port| {
         Draft::new(Action::Update)
             .with("port", &named(port))
-            .because("the node serves this published port again, or need not serve it")
+            .because("the node serves this published port again, or no longer needs to serve it")
     });
     new.chain(solved).collect()
 }

@@ -55,7 +55,7 @@ fn group(state: &State, now: Timestamp) -> Option<Finding> {
         && now.since(scaling.since) >= MOVES_WITHIN
     {
         let text = format!(
-            "a spare host cannot leave yet: task {} has not moved",
+            "the Auto Scaling group cannot remove an unneeded host yet: task {} has not moved to another node",
             task.name()
         );
         return Some(Warning.of(

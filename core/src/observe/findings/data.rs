@@ -134,14 +134,15 @@ fn lost(schedule: &BackupSchedule, now: Timestamp) -> Option<Finding> {
         (
             format!("{mount} is not mounted on the leader, so backup set {set} is missing from {place}, and no new \
                      backups are written"),
-            "mount it again; to write to the leader's own disk instead, run `swarmlet cluster update --backup-accept-unmounted`".to_owned(),
+            "mount the file system again; to write to the leader's own disk instead, run `swarmlet cluster update \
+             --backup-accept-unmounted`".to_owned(),
         )
     } else {
         let part = if loss.is_partial { "a part of " } else { "" };
         let cause = if place.is_bucket() {
             "check the bucket's lifecycle rules, and who can delete its objects"
         } else {
-            "check what deletes files there, and that all managers have the same directory"
+            "check what deletes files in that directory, and that all managers have the same directory"
         };
         let end = match loss.ends_at {
             Some(end) => format!("to clear this warning before {end}, run {ACCEPT}"),

@@ -8,7 +8,8 @@ use crate::state::State;
 pub(super) fn find(state: &State, service: &Service) -> impl Iterator<Item = Finding> {
     let risks = inner_volumes::at_risk(state, service).into_iter();
     risks.map(|(text, remedy)| {
-        let text = format!("{text}; updates are rejected, and a crash may lose that data");
+        let text =
+            format!("{text}; updates of the service are rejected, and a crash may lose that data");
         FindingLevel::Warning.of("volumes", text, &remedy)
     })
 }

@@ -187,7 +187,8 @@ fn delivery(notifier: &Notifier) -> Option<Finding> {
         (false, _) => FindingLevel::Problem.of(
             "notify",
             format!("notifications are not delivered ({waiting} waiting, {lost} dropped): {error}"),
-            "repair the receiver or set another URL, then run `swarmlet cluster update --notify-test`",
+            "repair the server that receives the notifications, or set another URL, then run `swarmlet cluster \
+             update --notify-test`",
         ),
     })
 }
@@ -197,8 +198,9 @@ fn ping(notifier: &Notifier) -> Option<Finding> {
         "" => FindingLevel::Ok.of("notify", "pings are on", ""),
         error => FindingLevel::Warning.of(
             "notify",
-            format!("the last ping was not delivered: {error}"),
-            "repair the receiver, or set another URL with `swarmlet cluster update --notify-ping URL`",
+            format!("the last monitoring ping was not delivered: {error}"),
+            "repair the server that receives the pings, or set another URL with `swarmlet cluster update \
+             --notify-ping URL`",
         ),
     })
 }

@@ -52,7 +52,7 @@ pub(super) fn closed(state: &State, service: &Service, now: Timestamp) -> Vec<Fi
 pub(super) fn private(state: &State, service: &Service) -> Vec<Finding> {
     let name = &service.spec.name;
     let how = match service.spec.ports.iter().any(|it| it.options.is_guarded()) {
-        true => "with a guard",
+        true => "with basic-auth or an IP allowlist",
         false => "on a loopback address",
     };
     let own = || state.tasks_of(&service.id);
@@ -108,8 +108,8 @@ pub(super) fn private(state: &State, service: &Service) -> Vec<Finding> {
             "the ports of service {name} {how} do not work between {} and other hosts",
             hosts.join(", ")
         );
-        let remedy =
-            "these ports need the container network: on those hosts, run `swarmlet doctor`";
+        let remedy = "these ports need the container network, which is not running on the listed hosts: \
+             to find the cause, on those hosts run `swarmlet doctor`";
         findings.push(Warning.of("private", found, remedy));
     }
     findings

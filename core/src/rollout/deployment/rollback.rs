@@ -44,9 +44,8 @@ pub enum NoRollback {
     NothingElse(String),
     /// Skipping that change could return to a deployment without the guard.
     #[error(
-        "stack {0} differs from deployment {1} only in the passwords of a guard, which a rollback keeps: correct \
-         the secret's file and deploy; to roll back further, pass --to with a number from `swarmlet stack history \
-         {0}`"
+        "stack {0} differs from deployment {1} only in basic-auth passwords, which a rollback keeps: correct the \
+         secret's file and deploy; to roll back further, pass --to with a number from `swarmlet stack history {0}`"
     )]
     OnlyPasswords(String, u32),
     /// The number is wrong, or too old.

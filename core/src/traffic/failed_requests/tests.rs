@@ -453,7 +453,10 @@ fn an_avoided_task_is_a_finding_until_no_balancer_has_named_it_for_a_while() {
     let report = [(task.id.clone(), OutlierReason::Silent)].into();
     site.outliers.insert(task.node.clone().unwrap(), report);
     site.run(1);
-    let expected = [format!("task {} is avoided: not responding", task.name())];
+    let expected = [format!(
+        "task {} is avoided by the balancer: not responding",
+        task.name()
+    )];
     assert_eq!(found(&site), expected);
     site.outliers.clear();
     site.rounds = Rounds::default();

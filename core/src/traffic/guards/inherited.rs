@@ -13,8 +13,8 @@ pub fn opened<'a>(
 ) -> Vec<String> {
     let warning = |(spec, port, guard): Loss<'_>| {
         format!(
-            "port {} of service {} loses the guard {}, which came from another route: to keep it, set that option \
-             on every route of the host name, starting with /",
+            "port {} of service {} is no longer protected by the option {}, which it inherited from another route: \
+             to keep the protection, set that option on every route of the host name, starting with /",
             port.describe(),
             spec.name,
             guard.key
@@ -46,9 +46,9 @@ pub fn check_removal<'a>(
         return Ok(());
     };
     Err(format!(
-        "port {} of service {} would become public, because it inherits the guard {} from a service that would be \
-         removed: first set the guard on that port, or remove service {}; to make it public, pass --allow-unguarded \
-         (swarmlet 0.4), or remove the guard from its route first",
+        "port {} of service {} would become public, because it inherits the option {} from a service that would be \
+         removed: first set that option on the port, or remove service {}; to make the port public, pass \
+         --allow-unguarded (swarmlet 0.4), or first remove the option from the other route",
         port.describe(),
         spec.name,
         guard.key,
@@ -71,8 +71,8 @@ pub fn gap<'a>(
             .find(|(spec, ..)| spec.name == late.name)
     })?;
     Some(format!(
-        "port {} of service {} inherits the guard {} from a route that is being removed, and would be public until \
-         its service is updated: first deploy the guard on that port, then the other changes",
+        "port {} of service {} inherits the option {} from a route that is being removed, and would be public until \
+         its service is updated: first deploy that option on the port, then the other changes",
         port.describe(),
         spec.name,
         guard.key

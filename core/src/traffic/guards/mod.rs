@@ -63,12 +63,13 @@ pub(crate) fn admit(
         let obstacle = if node.runtime != RuntimeKind::Docker {
             "runs tasks as processes, whose ports stay open: use the runtime docker"
         } else if node.relay_port == 0 && up().count() > 1 {
-            "has no container network to replace them: check that node with `swarmlet doctor`"
+            "has no container network, which the balancer then needs: check that node with `swarmlet doctor`"
         } else {
             continue;
         };
         return Err(InvalidSpec(format!(
-            "a guard must close the task ports, but node {} {obstacle}, or remove basic-auth and allow",
+            "basic-auth and allow must block direct access to the tasks, but node {} {obstacle}, or remove \
+             basic-auth and allow",
             node.hostname
         )));
     }
@@ -98,8 +99,8 @@ pub(crate) fn still_open(state: &State, service: &Service) -> Option<String> {
         .any(|(task, node)| task.is_member() && !exposed(&service.spec, task, node).is_empty());
     is_open.then(|| {
         format!(
-            "old tasks of service {} are still reachable on their task ports, bypassing its guard: deploy a version \
-             that works. A rollback would remove the guard",
+            "old tasks of service {} are still reachable directly on their nodes, bypassing the password or IP \
+             allowlist: deploy a version that works. A rollback would remove that protection",
             service.spec.name
         )
     })
@@ -114,8 +115,8 @@ pub fn check_paths(spec: &ServiceSpec, all: &[&ServiceSpec]) -> Result<(), Strin
         for (owner, root) in siblings(port, all).filter(|(_, it)| it.options.prefix().is_empty()) {
             if let Some(guard) = lacking(port, root) {
                 return Err(format!(
-                    "{guard} applies to whole host names, not only to the path {}: give port {} of service {} the \
-                     guard first, or publish the path under another name",
+                    "{guard} applies to whole host names, not only to the path {}: first set the same option on port \
+                     {} of service {}, or publish the path under another name",
                     port.options.prefix(),
                     root.describe(),
                     owner.name
@@ -130,7 +131,8 @@ pub fn check_paths(spec: &ServiceSpec, all: &[&ServiceSpec]) -> Result<(), Strin
 #[must_use]
 pub fn warnings(state: &State, spec: &ServiceSpec) -> Vec<String> {
     let lost = lost(state, spec);
-    let lost = lost.map(|text| format!("{text}: to keep it, publish the port with that option"));
+    let lost = lost
+        .map(|text| format!("{text}: to keep the protection, publish the port with that option"));
     let all = neighbours(state, spec);
     let concerned = all
         .iter()
@@ -267,8 +269,8 @@ fn delayed(state: &State, spec: &ServiceSpec) -> Option<String> {
     let is_first = guarded(before).next().is_none() && guarded(spec).next().is_some();
     (is_first && spec.release.percent().is_some()).then(|| {
         format!(
-            "the old tasks of service {} keep their task ports open, bypassing the new guard, until the canary or \
-             blue-green update has finished",
+            "the old tasks of service {} stay reachable directly on their nodes, bypassing the new password or IP \
+             allowlist, until the canary or blue-green update has finished",
             spec.name
         )
     })
@@ -284,8 +286,8 @@ fn unguarded_port(spec: &ServiceSpec) -> Option<String> {
         Some((port, open))
     })?;
     Some(format!(
-        "port {} of service {} has a guard, but port {} leads to the same target without one, and keeps the task \
-         ports open: give it the guard too, or remove it",
+        "port {} of service {} has basic-auth or an IP allowlist, but port {} leads to the same target unprotected, \
+         and keeps the tasks directly reachable: protect the second port too, or remove it",
         port.describe(),
         spec.name,
         open.describe()
@@ -299,8 +301,8 @@ fn unguarded_route(owner: &ServiceSpec, other: &ServiceSpec) -> Option<String> {
         siblings(port, &others).find(|(_, it)| !it.options.is_guarded() && is_other_target(it))
     })?;
     Some(format!(
-        "the guard of service {} also covers port {} of service {}, but not its task ports or its other names, and \
-         only while that guard exists: give that port the same guard",
+        "the password or IP allowlist of service {} also protects port {} of service {}, but only while it exists, \
+         and not for other host names or direct connections to the tasks: set the same option on that port",
         owner.name,
         open.describe(),
         other.name

@@ -192,7 +192,11 @@ fn each_way_around_a_guard_gets_one_warning() {
             &[ALLOWED, "b.test/"],
             Some("leads to the same target"),
         ),
-        ("api", &["a.test/api"], Some("but not its task ports")),
+        (
+            "api",
+            &["a.test/api"],
+            Some("direct connections to the tasks"),
+        ),
         ("api", &["a.test/api allow=::1"], None),
         ("api", &["b.test/api"], None),
         ("renamed", &["a.test/"], Some("without its guard allow")),
@@ -296,7 +300,7 @@ fn a_route_that_loses_the_guard_of_another_one_is_named() {
             assert!(
                 warnings
                     .iter()
-                    .all(|it| it.contains("api loses the guard allow"))
+                    .all(|it| it.contains("api is no longer protected by the option allow"))
             );
             warnings.len()
         };

@@ -81,7 +81,9 @@ fn a_new_guard_covers_its_name_and_closes_the_task_port_until_a_rollback() -> Re
     check(&cluster, "shop.test/api", 403)?;
     let removal = cluster.hosts[0].swarmlet(&["service", "rm", "--allow-unguarded", "web"])?;
     ensure!(
-        removal.stderr.contains("api loses the guard"),
+        removal
+            .stderr
+            .contains("api is no longer protected by the option"),
         "{removal:?}"
     );
     Ok(())

@@ -253,7 +253,7 @@ fn no_rollback_ends_a_guard_in_silence_or_for_a_password() {
     );
     let refusal = shop.roll_back(None).unwrap_err();
     assert!(
-        refusal.contains("deployment 4 only in the passwords"),
+        refusal.contains("deployment 4 only in basic-auth passwords"),
         "{refusal}"
     );
 }
