@@ -90,8 +90,8 @@ pub fn unnamed_volumes<'a>(
     let warning = |(index, path): (usize, &str)| {
         let path = printable(path).to_string();
         format!(
-            "service {}: its image declares VOLUME {path}, and each new task starts with an empty one. To keep the \
-             data, {}. Copy existing data first: the new volume starts empty, too",
+            "service {}: its image declares VOLUME {path}, and each new task starts with an empty volume at that \
+             path. To keep the data, {}. Copy existing data first: the new volume starts empty, too",
             spec.name,
             addition(spec, &path, index)
         )
@@ -243,7 +243,8 @@ mod tests {
         assert_eq!(
             unnamed(in_stack),
             [
-                "service shop_db: its image declares VOLUME /data/db, and each new task starts with an empty one. To keep \
+                "service shop_db: its image declares VOLUME /data/db, and each new task starts with an empty \
+                 volume at that path. To keep \
               the data, add `- db-data:/data/db` to its `volumes`, and `db-data:` to the top-level `volumes`. Copy \
               existing data first: the new volume starts empty, too"
             ]

@@ -219,9 +219,9 @@ pub fn misplaced_marks(spec: &ServiceSpec) -> Vec<String> {
         found.extend(of_volumes.map(|name| (name, " on a volume")));
     }
     let advice = if spec.labels.contains_key(NAMESPACE_LABEL) {
-        "remove it, and add x-backup to the long form of the mount"
+        "remove the label, and add x-backup to the long form of the mount"
     } else {
-        "remove it; to back up a mounted volume, pass --label swarmlet.backup.VOLUME=files to the service"
+        "remove the label; to back up a mounted volume, pass --label swarmlet.backup.VOLUME=files to the service"
     };
     let found = found.into_iter().filter(|(name, _)| is_like_mark(name));
     found

@@ -85,7 +85,7 @@ pub struct BackupSet {
 pub enum NotFound {
     #[error("there is no backup of {what} in {location}: check the name and the prefix")]
     Nothing { what: String, location: String },
-    #[error("{location} has backups of several clusters: choose one of {}", .choices.join(", "))]
+    #[error("{location} has backups of several clusters: specify one of these locations: {}", .choices.join(", "))]
     Several {
         location: String,
         choices: Vec<String>,

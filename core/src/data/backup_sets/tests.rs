@@ -79,7 +79,8 @@ fn among_several_clusters_only_the_own_one_is_chosen() {
     };
     assert_eq!(choose(Some(&cluster(1))), Ok(1));
     let expected = format!(
-        "s3://shop/prod has backups of several clusters: choose one of s3://shop/prod/{}, s3://shop/prod/{}",
+        "s3://shop/prod has backups of several clusters: \
+         specify one of these locations: s3://shop/prod/{}, s3://shop/prod/{}",
         cluster(1),
         cluster(2)
     );

@@ -180,7 +180,7 @@ impl Supply {
             absent if absent.is_empty() => None,
             absent if absent.is_subset(&found) => Some(format!("restore {name}")),
             _ => Some(format!(
-                "not restore {name}: it is missing in this backup; push or deploy it again"
+                "not restore {name}: it is missing in this backup; push the image or deploy the service again"
             )),
         };
         in_use(state).into_iter().filter_map(line).collect()

@@ -139,8 +139,9 @@ pub fn foreign_builds(state: &State, before: &ServiceSpec, spec: &ServiceSpec) -
         };
         (!is_of(&spec.labels, other) && before.task.containers.iter().any(is_earlier)).then(|| {
             format!(
-                "image {} has changed: service {} gets version {}, which stack {} has built. To run the code of \
-                 this directory, deploy with --build, and give each stack another image name",
+                "image {} has changed: this deployment updates service {} to version {}, which stack {} has built. \
+                 To run the code of this directory instead, deploy with --build, and use a different image name in \
+                 each stack",
                 image.name,
                 spec.name,
                 image.content.id().short(),

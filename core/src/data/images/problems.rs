@@ -44,7 +44,12 @@ pub fn problems(state: &State) -> Vec<String> {
             ),
         };
         let blobs: Vec<Digest> = image.content.blobs().collect();
-        problems.extend(problem(state, &subject, &blobs, "push the image again"));
+        problems.extend(problem(
+            state,
+            &subject,
+            &blobs,
+            "push the image again with `swarmlet image push IMAGE`",
+        ));
         covered.extend(blobs);
     }
     for service in state.services().filter(|service| !service.removing) {
@@ -80,7 +85,7 @@ fn problem(state: &State, subject: &str, blobs: &[Digest], remedy: &str) -> Opti
     Some(match hosts.join(", ").as_str() {
         "" => format!("{subject} has lost blob {}: {remedy}", worst.short()),
         hosts => format!(
-            "{subject} has a blob only on nodes that are down ({hosts}): start one, or {remedy}"
+            "{subject} has a blob only on nodes that are down ({hosts}): start one of these nodes, or {remedy}"
         ),
     })
 }

@@ -238,7 +238,7 @@ fn listings_correct_the_holders() {
     world.propose(corrections(&world.state, &world.state, &node_id(1), &[]));
     assert!(problems(&world.state)[0].contains("only on nodes that are down (n2)"));
     world.propose(corrections(&world.state, &world.state, &node_id(2), &[]));
-    let lost = "image shop:1 has lost blob 000000000000: push the image again";
+    let lost = "image shop:1 has lost blob 000000000000: push the image again with `swarmlet image push IMAGE`";
     assert_eq!(problems(&world.state), [lost]);
     let (stray, mut partial) = (Digest([9; 32]), file(Digest([1; 32])));
     partial.is_partial = true;

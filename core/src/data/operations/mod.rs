@@ -220,7 +220,7 @@ fn obstacle(state: &State, operation: &Operation, now: Timestamp) -> Option<Stri
     if let Some(node) = source.filter(|it| is_down(state, &it.id) && it.host_answers()) {
         let host = &node.description.hostname;
         return Some(format!(
-            "a task may still write on {host}, which is marked down but is still reachable"
+            "a task may still write to the volume on {host}, which is marked down but is still reachable"
         ));
     }
     if !state.keeps_owner(operation) {

@@ -126,8 +126,8 @@ pub fn plan_restore(state: &State, name: &str, target: Option<&Node>) -> Result<
         let apart = others.find_map(|it| Some((it, home(it).filter(|at| at.id != target.id)?)));
         if let Some((other, at)) = apart {
             return Err(Refused(format!(
-                "volume {name} is used together with volume {other}, which is on {}: restore it there, or first run \
-                 `swarmlet volume move {other} {}`",
+                "volume {name} is used together with volume {other}, which is on {}: restore this volume on that \
+                 node, or first run `swarmlet volume move {other} {}`",
                 at.description.hostname, target.description.hostname
             )));
         }

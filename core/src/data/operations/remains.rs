@@ -67,7 +67,8 @@ impl LoadSizes {
         let (dump, left) = (size(self.dump), size(self.left.content()));
         if self.left.files == 0 && (self.is_pair || self.original != Some(0) || self.is_large()) {
             return Some(
-                "the load wrote no files, so the service may keep its data elsewhere".to_owned(),
+                "the load command wrote no files, so the service may keep its data elsewhere"
+                    .to_owned(),
             );
         }
         if self.is_pair {

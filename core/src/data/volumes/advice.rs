@@ -110,7 +110,10 @@ pub(crate) fn choices(state: &State, volume: &Volume) -> String {
             switch(state, volume, super::search::argument(&others))
         ),
     };
-    format!("compare the copies{keep}{other}; if none is right, {remedy}")
+    format!(
+        "compare the volume's files on each node listed by `swarmlet volume ls --copies`{keep}{other}; if no \
+        copy is right, {remedy}"
+    )
 }
 
 /// How to choose another copy than the one that tasks may still use.
@@ -123,7 +126,9 @@ fn switch(state: &State, volume: &Volume, host: &str) -> String {
     let users = tasks.filter(|task| task.volumes().contains(&volume.name));
     let counts: BTreeSet<String> = users.map(|it| format!("{}=0", it.service_name)).collect();
     let counts = Vec::from_iter(counts).join(" ");
-    format!("run `swarmlet service scale {counts}`; then run {choose}; then scale up again")
+    format!(
+        "run `swarmlet service scale {counts}`; then run {choose}; then scale the services up again"
+    )
 }
 
 /// The restore of the cluster that has yet to fetch this volume.

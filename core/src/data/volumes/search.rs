@@ -55,7 +55,8 @@ pub fn outdated_choice(state: &State, name: &str, node: &NodeId) -> Option<Strin
     let Some(volume) = state.volume(name) else {
         let has_others = state.copies_of(name).any(|(other, _)| other.id != *node);
         return (is_given_up && has_others).then(|| {
-            format!("the copy of volume {name} on {chosen} was given up earlier, and another copy may have newer data")
+            format!("the copy of volume {name} on {chosen} was removed from the cluster earlier, and another copy \
+                may have newer data")
         });
     };
     let is_doubted = volume.is_lost() && !is_given_up;
@@ -173,8 +174,8 @@ fn only_copy<'a>(
     let behind: Vec<&Node> = behind(state).collect();
     if !behind.is_empty() {
         return Err(format!(
-            "volume {name} may be on {}, whose volumes are unknown since the cluster was restored: wait for the \
-             report; if a node is permanently lost, run `swarmlet node rm {}`",
+            "volume {name} may be on {}, whose volumes are unknown since the cluster was restored: wait until the \
+             volumes are reported; if a node is permanently lost, run `swarmlet node rm {}`",
             hostnames(behind.iter().copied()),
             argument(&behind)
         ));

@@ -402,7 +402,11 @@ fn the_choice_of_an_outdated_copy_gets_a_warning() {
             .starts_with("tasks last used volume data on n1")
     );
     give_up(&mut world);
-    assert!(warning(&world, 2).unwrap().contains("was given up"));
+    assert!(
+        warning(&world, 2)
+            .unwrap()
+            .contains("was removed from the cluster earlier")
+    );
 }
 
 #[test]

@@ -93,7 +93,9 @@ fn a_pruned_image_returns_with_its_name_or_the_plan_says_so() {
     assert_eq!(plan.changes[1], "restore image shop:2 of service web");
     world.propose(plan.commands);
     keep(&mut world);
-    assert!(problems(&world.state)[0].starts_with("image shop:2 has not returned from /layers"));
+    assert!(
+        problems(&world.state)[0].starts_with("image shop:2 has not been restored from /layers")
+    );
     content(2).blobs().for_each(|it| spread(&mut world, it));
     assert!(problems(&world.state).is_empty());
     assert!(world.state.blobs().all(|it| it.saved_in.is_empty()));

@@ -407,7 +407,8 @@ fn a_move_and_a_backup_name_the_doubt_and_commands_that_work() {
     let hosts = Hosts::running_on_older_data();
     let state = &hosts.world.state;
     let expected = "volume data may be outdated on n2, because tasks have used it on n3 since the cluster's backup: \
-                    run `swarmlet service scale db=0`; then run `swarmlet volume use data n3`; then scale up again; \
+                    run `swarmlet service scale db=0`; then run `swarmlet volume use data n3`; \
+                    then scale the services up again; \
                     if that copy is lost, restore its backup from 1970-01-01T00:00:00.000Z with `swarmlet volume \
                     restore data FILE`; to keep the copy on n2, run `swarmlet volume use data n2`";
     let moved = plan_move(state, "data", state.node(&node_id(4)).unwrap());
