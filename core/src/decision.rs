@@ -217,8 +217,8 @@ mod tests {
             world.ok(command);
         }
         let placed = decisions(&world).remove(0);
-        let reason = "task placed: the node ranks first of 2 that can run the task; tasks of \
-             the service on it: 0";
+        let reason = "task placed: the scheduler chose this node out of 2 that can run the task; \
+             tasks of the service already on this node: 0";
         assert!(placed.ends_with(reason), "{placed}");
         assert!(placed.starts_with("ng.1 n"), "{placed}");
     }
@@ -364,8 +364,8 @@ mod tests {
         for command in orchestrator::reconcile(&world.state, world.now, 7) {
             world.ok(command);
         }
-        let reason =
-            "the node ranks first of 1 that can run the task; tasks of the service on it: 1";
+        let reason = "the scheduler chose this node out of 1 that can run the task; \
+             tasks of the service already on this node: 1";
         assert_eq!(
             decisions(&world),
             [format!("ng.2 n1 task placed: {reason}")]

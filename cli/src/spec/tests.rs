@@ -244,7 +244,11 @@ fn check_flags_agree() {
     );
     assert_eq!(
         check(&["--check-rise=1"]),
-        Err("these settings need a check: pass --check-http or --check-tcp".to_owned())
+        Err(
+            "cannot change the check settings, because the service has no HTTP or TCP check: \
+             pass --check-http or --check-tcp"
+                .to_owned()
+        )
     );
     assert_eq!(
         check(&["--no-check", "--check-rise=1"]),

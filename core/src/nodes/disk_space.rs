@@ -148,7 +148,9 @@ impl FullDisks {
 
     pub(crate) fn remedy() -> String {
         let floor_mib = LEADER_FLOOR_BYTES >> 20;
-        format!("free up disk space there: writes are refused below {floor_mib} MiB")
+        format!(
+            "free up disk space there: a manager rejects changes while less than {floor_mib} MiB is free"
+        )
     }
 }
 
@@ -264,7 +266,8 @@ mod tests {
             let text = FullDisks::of(&world.state, raft_ids).to_string();
             let expected = format!(
                 "the cluster cannot store changes, and cannot replace failed tasks: {cause}; free up disk space \
-                 there: writes are refused below 64 MiB"
+                 there: \
+                 a manager rejects changes while less than 64 MiB is free"
             );
             assert_eq!(text, expected);
             assert_eq!(Names::of(&world.state).prose(&text), expected);

@@ -157,7 +157,7 @@ fn not_of_a_task(state: &State, port: &PortSpec) -> Result<(), InvalidSpec> {
         };
         if let Some(task) = state.tasks_on(&node.id).find(has_it) {
             return Err(InvalidSpec(format!(
-                "port {number} cannot be published yet: task {} has it on node {hostname}: move the task to another \
+                "port {number} cannot be published yet: task {} uses it on node {hostname}: move the task to another \
                  port with `swarmlet service update --force {}`",
                 task.name(),
                 task.service_name

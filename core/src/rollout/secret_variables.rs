@@ -23,8 +23,8 @@ pub(crate) fn admit(spec: &ServiceSpec) -> Result<(), InvalidSpec> {
             let known = known.collect::<Vec<_>>().join(", ");
             let known = if known.is_empty() { "none" } else { &known };
             return Err(InvalidSpec(format!(
-                "variable {variable} uses secret {secret}, which is not among the secrets of the service ({known}): give \
-                 the service this secret, or change the variable"
+                "variable {variable} uses secret {secret}, which is not among the secrets of the service ({known}): \
+                 add the secret to the service, or change the variable"
             )));
         }
     }

@@ -90,7 +90,8 @@ pub fn check_trust(state: &State, spec: &ClusterSpec) -> Result<(), InvalidSpec>
         let is_new = |role: &str| is_of_hosts(state, spec, role) && check(state, role).is_ok();
         if let Some((_, role)) = task.aws_roles().find(|(_, role)| is_new(role)) {
             return Err(InvalidSpec(format!(
-                "service {name} has the role {role}, so hosts cannot join with it: use a separate role"
+                "service {name} has the role {role}, so hosts cannot join with that IAM role: use separate roles for \
+                 hosts and services"
             )));
         }
     }

@@ -73,10 +73,10 @@ pub(crate) fn outlook(state: &State, service: &Service) -> Option<String> {
     match status(state).map(|it| (it.phase, it.capacity)) {
         Some((HostPhase::Stuck, _)) => None,
         Some((HostPhase::Growing, capacity)) => Some(format!(
-            "waits for new hosts: the group grows to {capacity}; timeouts start after that"
+            "waits for new hosts: the Auto Scaling group grows to {capacity}; timeouts are paused until then"
         )),
         _ => Some(format!(
-            "waits for capacity; the group grows if that takes {} s",
+            "waits for capacity; the Auto Scaling group adds hosts if tasks still wait after {} s",
             GROW_AFTER.as_secs()
         )),
     }

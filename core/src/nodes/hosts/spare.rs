@@ -121,19 +121,19 @@ pub(super) fn calm(state: &State, group: &HostGroup) -> Result<(), String> {
         .any(|it| it.state == DeploymentState::Running);
     first([
         (mode(state) != Some(ScaleHosts::Both), "it only grows"),
-        (group.desired <= group.min, "this is its minimum"),
+        (group.desired <= group.min, "this is its minimum size"),
         (
             !group.has_hook,
             "it has no termination hook `swarmlet`, so a host could not drain",
         ),
-        (group.is_refreshing, "an instance refresh runs"),
+        (group.is_refreshing, "an instance refresh is in progress"),
         (
             !is_whole || state.nodes().any(|it| it.noticed().is_some()),
-            "a host joins, leaves or is down",
+            "a host is joining, leaving or down",
         ),
         (
             deploys || state.services().any(autoscale::is_suspended),
-            "an update runs or is paused",
+            "an update is in progress or paused",
         ),
         (demand::exists(state), "tasks are waiting for capacity"),
     ])

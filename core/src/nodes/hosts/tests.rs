@@ -220,7 +220,7 @@ fn a_spare_host_leaves_after_its_time_and_is_checked_again_before_the_call() {
     assert_eq!(case.world.spread(), [0, 3, 3, 0]);
     case.world.update(1, |it| it.task.force_update += 1);
     assert_eq!(case.order(), None);
-    assert!(case.run(10).ends_with("an update runs or is paused"));
+    assert!(case.run(10).ends_with("an update is in progress or paused"));
 }
 
 type Change = fn(&mut Case);

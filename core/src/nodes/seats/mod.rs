@@ -173,7 +173,7 @@ impl<'a> Seats<'a> {
             PROMOTION
         };
         if node.status.state == NodeState::Down || is_stopping(node) {
-            return Some("it has no vote, and its host is down or about to stop");
+            return Some("it has not become a voter, and its host is down or about to stop");
         }
         let since = node.lifecycle.role_changed_at.unwrap_or(node.created_at);
         (self.now.since(since) >= limit).then_some(

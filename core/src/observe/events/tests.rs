@@ -95,8 +95,8 @@ fn a_service_from_its_creation_to_its_removal() {
     assert_eq!(
         decided(&mut world),
         [
-            "task assign ng.1 (service=ng, node=n1): the node ranks first of 1 that can run the task; tasks of the \
-             service on it: 0"
+            "task assign ng.1 (service=ng, node=n1): the scheduler chose this node out of 1 that can run the task; \
+             tasks of the service already on this node: 0"
         ]
     );
     let preparing = report(&world, TaskState::Preparing, |_| {});

@@ -157,7 +157,9 @@ fn opening(
     match apply(&mut state.clone(), index, &proposal).pop() {
         Some(Err(refusal)) => Err(Failure {
             service: name.clone(),
-            reason: format!("service {name} can no longer get its new version: {refusal}"),
+            reason: format!(
+                "service {name} can no longer be updated to its new version: {refusal}"
+            ),
             task: None,
         }),
         _ => Ok(command),

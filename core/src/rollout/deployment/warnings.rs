@@ -76,7 +76,7 @@ fn ended_backups(
 ) -> BTreeSet<String> {
     let advice = match direction {
         Direction::Forward => {
-            "to keep them, mount the volume and set x-backup on it in the Compose file"
+            "to keep the backups, mount the volume and set x-backup on it in the Compose file"
         }
         Direction::Back => "the earlier version does not mount it",
     };
@@ -100,13 +100,13 @@ fn ended_https(direction: Direction, before: &ServiceSpec, spec: &ServiceSpec) -
     let names = before.tls().next()?.names.join(", ");
     let advice = match direction {
         // The port was probably added with `service update`.
-        Direction::Forward => "add a port with x-tls to the file",
+        Direction::Forward => "add a port with x-tls to the Compose file",
         Direction::Back => "deploy the earlier version from a file that has a port with x-tls",
     };
     let mut ports = spec.ports.iter();
     ports.all(|port| port.options.tls.is_none()).then(|| {
         format!(
-            "this deployment turns off HTTPS for {names} of service {}: to keep it, {advice}",
+            "this deployment turns off HTTPS for {names} of service {}: to keep HTTPS, {advice}",
             spec.name
         )
     })
@@ -153,7 +153,7 @@ fn removed(
     let (cause, advice) = match direction {
         Direction::Forward => (
             "your directory no longer has such a file",
-            "put them back in the directory, or run `swarmlet stack rollback STACK`",
+            "put the files back in the directory, or run `swarmlet stack rollback STACK`",
         ),
         Direction::Back => (
             "the earlier deployment had no such file",

@@ -178,7 +178,10 @@ pub enum EditError {
     #[error("--log-opt needs --log-driver")]
     NoLogDriver,
     /// There is no check whose timing could be changed.
-    #[error("these settings need a check: pass --check-http or --check-tcp")]
+    #[error(
+        "cannot change the check settings, because the service has no HTTP or TCP check: pass --check-http or \
+        --check-tcp"
+    )]
     NoCheck,
     /// `--force` asks for a run, which the job's triggers forbid.
     #[error(
@@ -190,7 +193,8 @@ pub enum EditError {
     Suspended,
     /// The autoscaler would undo the change.
     #[error(
-        "the autoscaler sets the number of tasks: run `service update` with --autoscale MIN..MAX, or with --no-autoscale"
+        "cannot set the number of tasks, because the autoscaler controls it: run `service update` with --autoscale \
+         MIN..MAX, or with --no-autoscale"
     )]
     Autoscaled,
     /// There is no range.

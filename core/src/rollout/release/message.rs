@@ -58,10 +58,10 @@ pub(super) fn of(
             details(old)
         ),
         ReleasePhase::Baking => {
-            format!("switched, the old tasks are on standby; {errors} {unit} failed{others}")
+            format!("traffic goes to the new tasks, the old tasks are on standby; {errors} {unit} failed{others}")
         }
         ReleasePhase::Checking => format!(
-            "the new version looks worse: switched back for up to {} s, to compare it with the old one",
+            "the new version looks worse: traffic is switched back for up to {} s, to compare it with the old one",
             (CHECK_FOR + OVERTIME).as_secs()
         ),
         ReleasePhase::Promoted => format!("promoted; {errors} {unit} failed{others}"),
@@ -85,7 +85,7 @@ pub(crate) fn warning(service: &Service) -> Option<String> {
         format!("without a single successful response{}", details(new))
     } else if requests < ENOUGH_REQUESTS && !is_cure(&release.counts) {
         let why = if super::is_sticky(service) {
-            "; with cookies, only new clients reach a canary, while blue-green gets all clients"
+            "; the cookie policy sends only new clients to a canary, so consider blue-green for later updates"
         } else {
             ""
         };

@@ -25,7 +25,9 @@ impl Case<'_> {
             })
         {
             let (kind, subject) = (hold.kind, hold.subject());
-            return format!("waits for the {kind} of {subject}; timeouts start after it");
+            return format!(
+                "waits for the {kind} of {subject}; timeouts are paused until it finishes"
+            );
         }
         let mut with_steps = state
             .services()
@@ -52,7 +54,9 @@ impl Case<'_> {
                         self.left(release.since.after(config.bake()))
                     )
                 }
-                ReleasePhase::Checking => "compares with the old version once more".to_owned(),
+                ReleasePhase::Checking => {
+                    "compares the new version with the old version once more".to_owned()
+                }
                 _ => self.until("waits for its promotion", None),
             };
         }
@@ -132,7 +136,9 @@ fn doing(task: &Task) -> Option<&'static str> {
             "waits for its next attempt"
         }
         TaskState::New | TaskState::Pending => "waits for a node",
-        TaskState::Assigned | TaskState::Accepted | TaskState::Preparing => "gets its image",
+        TaskState::Assigned | TaskState::Accepted | TaskState::Preparing => {
+            "is preparing its image"
+        }
         TaskState::Ready => "waits for its turn",
         TaskState::Starting => "starts, and is not healthy yet",
         _ if !task.is_healthy() => "fails its checks",

@@ -51,11 +51,14 @@ pub enum NoRun {
     NoNode(String),
     /// The job's own program may start only by its schedule.
     #[error(
-        "job {0} runs only by its schedule (manual: false): specify another command, or allow manual runs"
+        "job {0} runs only by its schedule (manual: false): specify another command, or remove `manual: false` from \
+         its triggers"
     )]
     OnlyScheduled(String),
     /// The named service is a one-off job.
-    #[error("{0} is a one-time command of another service: specify that service")]
+    #[error(
+        "{0} is a temporary job that runs a command for another service: specify that other service"
+    )]
     IsOneOff(String),
     /// The options of the command are invalid.
     #[error(transparent)]

@@ -73,7 +73,8 @@ fn before_job<'a>(
         Some(job) if job.spec.one_off.is_some() => Pending::Behind(job),
         Some(_) => Pending::Failed(Failed {
             reason: format!(
-                "pre_start step {number} needs the name of service {name}: rename that service"
+                "pre_start step {number} cannot run, because another service already has its name {name}: rename \
+                 that service"
             ),
             task: None,
         }),

@@ -45,7 +45,7 @@ impl fmt::Display for LostPort<'_> {
         write!(
             f,
             "a port that was open before the update: {port}. Correct the new version. If port {target} is no longer \
-             needed, remove it from the published ports; if it needs more time, add a health check or set \
+             needed, remove it from the published ports; if the port opens later, add a health check or set \
              --update-progress-deadline"
         )
     }

@@ -345,7 +345,7 @@ impl Candidate<'_> {
     fn placement_of(&self, task: &Task, suitable: usize, full: usize) -> Decision {
         let avoided = match full {
             0 => String::new(),
-            _ => format!("; nodes with a full disk, which come last: {full}"),
+            _ => format!("; nodes that are used last because of a full disk: {full}"),
         };
         let before = self.count.live - 1;
         let command = Command::AssignTask {
@@ -354,7 +354,8 @@ impl Candidate<'_> {
             node: self.node.id.clone(),
         };
         let cause = format_args!(
-            "the node ranks first of {suitable} that can run the task; tasks of the service on it: {before}{avoided}"
+            "the scheduler chose this node out of {suitable} that can run the task; tasks of the service already on \
+             this node: {before}{avoided}"
         );
         Decision::new(command, Effect::Placed, cause)
     }

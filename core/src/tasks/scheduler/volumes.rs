@@ -145,7 +145,7 @@ impl Home<'_> {
                 None => lost("was removed from the cluster", Some("join that host again")),
                 Some(None) => lost(
                     "has joined again, and has not reported its volumes yet",
-                    Some("wait, or upgrade it if it runs swarmlet 0.1"),
+                    Some("wait, or upgrade the node if it runs swarmlet 0.1"),
                 ),
                 Some(Some(_)) => lost("has rejoined without the volume", None),
             };
@@ -166,7 +166,7 @@ impl Home<'_> {
                     _ => "paused",
                 };
                 format!(
-                    "{place}, which is {state}: activate it with `swarmlet node update --availability active \
+                    "{place}, which is {state}: activate the node with `swarmlet node update --availability active \
                      {hostname}`; to move the volume instead, run `swarmlet volume move {volume} NODE`"
                 )
             }
@@ -243,7 +243,7 @@ mod tests {
         let give_up = "to start with an empty volume instead, run `swarmlet volume rm data`";
         world.availability(1, Availability::Drain);
         world.settle();
-        let activate = "activate it with `swarmlet node update --availability active n1`; to move the volume \
+        let activate = "activate the node with `swarmlet node update --availability active n1`; to move the volume \
                         instead, run `swarmlet volume move data NODE`";
         assert_eq!(
             reason(&world),

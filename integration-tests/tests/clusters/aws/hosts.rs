@@ -56,7 +56,7 @@ fn three_hosts_become_five_and_three_again_without_a_failed_request() {
         scale.join().unwrap()
     });
     assert!(
-        scaled.code == Some(0) && format!("{scaled:?}").contains("the group grows"),
+        scaled.code == Some(0) && format!("{scaled:?}").contains("the Auto Scaling group "),
         "{scaled:?}"
     );
     (3..5).for_each(|number| balancer.register(number));

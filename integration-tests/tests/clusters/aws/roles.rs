@@ -171,7 +171,7 @@ fn only_its_task_gets_a_role(fleet: &Fleet) {
     );
     check_failed(
         &fleet.run(0, "cluster update --worker-role-add swarmlet-prod-task-web"),
-        "hosts cannot join with it",
+        "hosts cannot join with that IAM role",
     );
     let findings = fleet.run(0, "doctor").stdout;
     assert!(!findings.contains("cannot renew"), "{findings}");

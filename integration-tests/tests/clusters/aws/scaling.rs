@@ -50,7 +50,7 @@ fn load_adds_tasks_within_20_s_and_a_deployment_keeps_them() {
     check_refused(
         &host.swarmlet(&["service", "scale", "shop_web=3"]).unwrap(),
         1,
-        "the autoscaler sets the number",
+        "the autoscaler controls it",
     );
     thread::sleep(WARM_UP);
     assert_eq!(running(), 2);

@@ -248,7 +248,7 @@ fn a_change_that_has_become_impossible_fails_the_deployment() {
     shop.run();
     assert!(
         shop.reason(2)
-            .starts_with("service web can no longer get its new version: port"),
+            .starts_with("service web can no longer be updated to its new version: port"),
         "{}",
         shop.reason(2)
     );

@@ -98,8 +98,8 @@ fn the_reason_of_a_placement_counts_the_full_nodes() {
         .unwrap();
     assert_eq!(
         reason.text,
-        "the node ranks first of 3 that can run the task; tasks of the service on it: 0; nodes with a full disk, which \
-         come last: 1"
+        "the scheduler chose this node out of 3 that can run the task; \
+             tasks of the service already on this node: 0; nodes that are used last because of a full disk: 1"
     );
 }
 
