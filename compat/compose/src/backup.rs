@@ -251,7 +251,8 @@ fn commands(field: &Item<'_>) -> (Option<String>, Option<String>) {
         (None, None) => (Some(BackupMethod::Files.to_string()), None),
         (Some(""), _) | (_, Some("")) => (None, None),
         (None, Some(_)) => {
-            field.error("load needs dump: add the command that prints the dump");
+            field
+                .error("load is set without dump: add dump, with the command that prints the dump");
             (None, None)
         }
         (Some(dump), load) => {

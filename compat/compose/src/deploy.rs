@@ -46,7 +46,8 @@ pub(crate) fn read(deploy: &Item<'_>, draft: &mut Draft<'_>) {
         match draft.spec.mode.scaled(replicas) {
             Some(mode) => draft.spec.mode = mode,
             None => field.error(format!(
-                "mode {kind} runs one task on each node: remove the key"
+                "mode {kind} runs one task on each node, so the number of replicas cannot be set: remove this key, \
+                 or change deploy.mode"
             )),
         }
     }

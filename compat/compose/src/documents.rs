@@ -299,7 +299,7 @@ fn enter(chain: &mut Vec<Position>, item: &Item<'_>) -> Option<()> {
     }
     if chain.len() == MAX_LEVELS {
         item.error(format!(
-            "the chain has more than {MAX_LEVELS} levels: use fewer of them"
+            "include or extends is nested more than {MAX_LEVELS} levels deep: use fewer levels"
         ));
         return None;
     }

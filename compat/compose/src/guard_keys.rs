@@ -38,8 +38,8 @@ pub(crate) fn check(service: &Item<'_>, spec: &ServiceSpec, running: &[ServiceSp
         if let Some((guard, _)) = ended {
             let key = guard.compose_key;
             field.error(format!(
-                "the key has no effect, and service {} would lose its guard {key}: write {key} in the long form of the \
-                 port, or remove this key to turn the guard off",
+                "the key has no effect, and service {} would lose its guard {key} (password or IP allowlist): write \
+                 {key} in the long form of the port, or remove this key to turn the restriction off",
                 spec.name
             ));
         } else if is_in_port
@@ -47,7 +47,8 @@ pub(crate) fn check(service: &Item<'_>, spec: &ServiceSpec, running: &[ServiceSp
             && let Some(guard) = guards::lost_with_name(running, spec)
         {
             field.error(format!(
-                "the key has no effect, and service {} would lose the guard {} of its host name: write x-host",
+                "the key has no effect, and service {} would lose the access restriction {} of its host name: rename \
+                 the key to x-host",
                 spec.name, guard.compose_key
             ));
         } else if let Some(RouteOption { compose_key, .. }) = meant {
@@ -61,7 +62,8 @@ pub(crate) fn check(service: &Item<'_>, spec: &ServiceSpec, running: &[ServiceSp
                 ),
             });
         } else if is_alike {
-            field.warn("the key has no effect: the guards of a port are x-basic-auth and x-allow");
+            field.warn("the key has no effect: to restrict access to a port, use x-basic-auth (password) or x-allow \
+                 (IP allowlist)");
         }
     }
 }

@@ -231,7 +231,7 @@ impl Chooser<'_> {
         let Some(home) = left else { return Some(own) };
         wish.item.warn(format!(
             "{shown} stays at ./{} in volume {}, which belongs to a parent directory: to use a new volume, write the \
-             mount in the long form with x-volume: NAME",
+             service's mount in the long form (type, source, target), and add x-volume: NAME to it",
             home.subpath, home.volume
         ));
         Some(home)

@@ -237,7 +237,8 @@ impl Local<'_> {
         );
         if self.is_explicit && has_replicas && home.is_some_and(|home| home.is_per_slot) {
             self.item.warn(format!(
-                "each replica keeps a separate copy of {path}: to share one copy, mount its directory"
+                "each replica writes to its own copy of the file {path}, and does not see the changes of other \
+                 replicas: to share the file, mount its parent directory instead"
             ));
         }
         if draft.spec.mode.is_global()
@@ -263,8 +264,8 @@ impl Local<'_> {
              only reads it, add :ro so that tasks can run on any node"
         ));
         let replaces = self.item.message(format!(
-            "{path} had no files at the last deployment, and now has some. They would mix with the data in \
-             volume {volume}: remove them, or mount them from another directory"
+            "{path} had no files at the last deployment, and now has some. They would mix with the data in volume \
+             {volume}: remove the local files, or mount them from another directory"
         ));
         shipped.filled.insert(place, replaces);
     }

@@ -133,8 +133,8 @@ impl Log {
         self.literal.borrow_mut().insert(at.clone());
         let names = listed(names.iter().map(|name| format!("${name}")), MAX_LISTED);
         let text = format!(
-            "the value loses {names}, because no such variable is set: write $$ for each literal dollar sign, or set \
-             the variable"
+            "the value is used without {names}, because no such variable is set: write $$ for each literal dollar \
+             sign, or set the variable"
         );
         self.warn(at, key, text);
     }

@@ -69,7 +69,8 @@ fn add(other: &str, condition: Condition, item: &Item<'_>, draft: &mut Draft<'_>
                 .get_or_insert_with(|| (item.at.clone(), item.path.clone()));
         }
         Some(false) => item.error(format!(
-            "service {other} belongs to a profile that is not active: activate it, or write required: false"
+            "service {other} belongs to a profile that is not active: pass --profile with that profile, or add \
+             required: false to the dependency"
         )),
         None if item.log.is_full() => {}
         None => {
@@ -110,8 +111,8 @@ pub(crate) fn run_once(services: &mut [Service], project: &Project<'_>) {
             Some((at, key)) => project.log.warn(
                 at,
                 key,
-                "another service waits for this service to complete, but it restarts after each run: write on-failure \
-                 to run it once",
+                "another service waits for this service to complete, but it restarts after each run: set the restart \
+                 policy to on-failure to run it once",
             ),
         }
     }

@@ -223,7 +223,7 @@ impl Search<'_> {
         if may_be_blob && own > 0 && *bytes + later.map(|(_, size)| size).sum::<usize>() > MAX_BYTES
         {
             return Err(too_large(format!(
-                "the {} KiB that all paths share are needed for writable paths",
+                "the {} KiB available for all uploaded paths are needed for writable paths",
                 MAX_BYTES >> 10
             )));
         }
@@ -236,7 +236,9 @@ impl Search<'_> {
         if shipped.visits >= self.limit {
             return Err(too_large(match self.limit {
                 MAX_ALL_VISITS => {
-                    format!("all paths have more than {MAX_ALL_VISITS} files and directories")
+                    format!(
+                        "the uploaded paths together have more than {MAX_ALL_VISITS} files and directories"
+                    )
                 }
                 _ => format!("it has more than {MAX_VISITS} files and directories"),
             }));

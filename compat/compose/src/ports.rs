@@ -69,7 +69,9 @@ pub(crate) fn read(field: &Item<'_>, draft: &mut Draft<'_>) {
                 if let Some(RouteOption { compose_key, .. }) =
                     RouteOption::GUARDS.into_iter().find(is_lost)
                 {
-                    item.error(format!("this entry replaces one with {compose_key}: repeat that key, or remove the guard with ports: !override"));
+                    item.error(format!("this entry replaces an earlier port entry, and would remove its access \
+                         restriction {compose_key}: repeat {compose_key} here; to remove the restriction, use \
+                         ports: !override"));
                 }
                 ports[index] = port;
             } else {
@@ -367,7 +369,7 @@ pub fn ranges(
     let (first, last) = range(target)?;
     if last - first >= MAX_RANGE {
         return Err(format!(
-            "{target} are too many ports: at most {MAX_RANGE} in one range"
+            "the range {target} has too many ports: use at most {MAX_RANGE} in one range"
         ));
     }
     if published.is_empty() || published == "0" {
@@ -394,7 +396,8 @@ fn range(text: &str) -> Result<(u16, u16), String> {
         .filter(|(first, last)| first <= last);
     range.ok_or_else(|| {
         format!(
-            "invalid port {text:?}: expected a number from 1 to 65535, or a range such as 8000-8010"
+            "invalid port {text:?}: expected a number from 1 to 65535, or a range with the lower port first, such as \
+             8000-8010"
         )
     })
 }

@@ -47,9 +47,11 @@ fn step(item: &Item<'_>, image: &str, project: &Project<'_>) -> OneOffCommand {
             "working_dir" => step.workdir = text(),
             "privileged" => step.privileged = field.flag(),
             "per_replica" if field.flag() == Some(true) => field.error(
-                "per_replica is not supported: run the command in the container's entrypoint",
+                "per_replica is not supported for pre_start steps: remove it; to run the command in every replica, \
+                 move the command to the container's entrypoint",
             ),
-            "x-aws-role" => field.warn("the key has no effect: a step has the role of its service; use a job for another role"),
+            "x-aws-role" => field.warn("the key has no effect: a pre_start step uses the IAM role of its service; to \
+                 use another role, run the command as a job"),
 "env_file" | "environment" | "per_replica" => {}
             _ => field.unknown(&KEYS),
         }

@@ -28,7 +28,9 @@ impl Room {
     /// Says why a mount of at least this size does not fit.
     pub(crate) fn excess(&self, bytes: usize) -> String {
         let (size, most) = (bytes.div_ceil(1024), MAX_BYTES >> 10);
-        let text = format!("it has at least {size} KiB, and all paths share {most} KiB");
+        let text = format!(
+            "it has at least {size} KiB, and the limit for all uploaded paths together is {most} KiB"
+        );
         let mut users = Vec::from_iter(self.users.iter().filter(|(_, bytes)| *bytes > 0));
         if bytes > MAX_BYTES || users.is_empty() {
             return text;

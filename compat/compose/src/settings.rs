@@ -18,7 +18,8 @@ pub(crate) fn read(service: &Item<'_>, spec: &mut ServiceSpec) {
         // Docker's former integration with ECS had a policy under this key.
         if field.name == "x-aws-role" && field.is_map() {
             field.warn(
-                "a policy has no effect here: create a role with it, and give the role's ARN",
+                "an IAM policy has no effect here: create an IAM role with this policy, and set x-aws-role to the \
+                 role's ARN",
             );
             continue;
         }
@@ -28,7 +29,8 @@ pub(crate) fn read(service: &Item<'_>, spec: &mut ServiceSpec) {
         match setting.section.of_mut(spec) {
             Some(group) => group.put(setting.row, Some(value)),
             None if setting.section == Section::Check && !extensions::has_check(service) => {
-                field.error("the service has no check: add x-check-http or x-check-tcp");
+                field.error("this setting needs an HTTP or TCP check, but the service has none: add x-check-http or \
+                     x-check-tcp");
             }
             // The check is invalid, and has its own error.
             None => {}

@@ -62,7 +62,8 @@ fn main_of<'a>(sidecar: &Item<'_>, project: &Project<'a>) -> Option<&'a str> {
         Some(true) => {}
         Some(false) => {
             field.error(format!(
-                "service {name} belongs to a profile that is not active: activate it, or give both services that profile"
+                "service {name} belongs to a profile that is not active: pass --profile with that profile, or put \
+                 both services in that profile"
             ));
             return None;
         }

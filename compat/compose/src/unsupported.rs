@@ -12,7 +12,10 @@ const REFUSED: &[(&str, &str)] = &[
     ("credential_spec", "remove the key"),
     ("device_cgroup_rules", "remove the key"),
     ("external_links", "put both services into one network"),
-    ("label_file", "write the labels into labels"),
+    (
+        "label_file",
+        "move the labels to the labels key of the service",
+    ),
     ("mac_address", "remove the key"),
     ("models", "remove the key"),
     (

@@ -74,8 +74,14 @@ impl Owner {
     /// How the user gives it the volume `key` of the stack.
     fn cure(&self, key: &str) -> String {
         match self {
-            Self::Path(_) => format!("write the mount in the long form with x-volume: {key}"),
-            Self::Target(_, target) => format!("write {key}:{target}, and define it under volumes"),
+            Self::Path(_) => format!(
+                "write the service's mount in the long form (type, source, target), and add \
+                 x-volume: {key} to it"
+            ),
+            Self::Target(_, target) => format!(
+                "write the mount as {key}:{target}, and define {key} under volumes: \
+                 at the top of the file"
+            ),
         }
     }
 }
@@ -208,7 +214,8 @@ impl<'a> Claims<'a> {
                 item.error(collision(owner, claim, &name, &other));
             } else if claim.given.is_empty() && name != claim.plain {
                 item.warn(format!(
-                    "{} keeps its volume {name}: to keep it also in other clusters and after a rename, {}",
+                    "{} keeps using the existing volume {name}: to get the same volume name in other clusters and \
+                     after a rename, {}",
                     owner.shown(),
                     owner.cure(key(&name, project))
                 ));
@@ -251,7 +258,7 @@ fn collision(owner: &Owner, claim: &Claim<'_>, name: &str, other: &str) -> Strin
         );
     }
     format!(
-        "{own} and {other} would both be volume {name}: rename the one that has no data yet, or {}",
+        "{own} and {other} would both be stored in volume {name}: rename the one that has no data yet, or {}",
         owner.cure("NAME")
     )
 }
@@ -259,7 +266,7 @@ fn collision(owner: &Owner, claim: &Claim<'_>, name: &str, other: &str) -> Strin
 fn undecided(owner: &Owner, names: &[String], project: &Project<'_>) -> String {
     let last = names.last().map_or("", String::as_str);
     format!(
-        "the data of {} may be in volume {}: choose one; for {last}, {}",
+        "the data of {} may be in volume {}: specify which volume to mount; for example, to use {last}, {}",
         owner.shown(),
         names.join(" or "),
         owner.cure(key(last, project))

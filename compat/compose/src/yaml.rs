@@ -165,8 +165,9 @@ impl<'a> Reader<'a> {
                 | Event::DocumentStart { .. }
                 | Event::DocumentEnd { .. } => {}
                 _ if documents.len() == MAX_DOCUMENTS => {
-                    let text =
-                        format!("the file has more than {MAX_DOCUMENTS} documents: join them");
+                    let text = format!(
+                        "the file has more than {MAX_DOCUMENTS} YAML documents: merge some of them"
+                    );
                     return Err(Stopped(self.at(&span), text));
                 }
                 event => documents.push(self.node(event, &span)?),
@@ -246,7 +247,12 @@ impl<'a> Reader<'a> {
 
     fn copy(&mut self, anchor: usize, at: Position) -> Result<Node, Stopped> {
         let Some(node) = self.anchors.get(&anchor) else {
-            return Err(Stopped(at, "the alias is inside its own anchor".to_owned()));
+            return Err(Stopped(
+                at,
+                "the YAML alias is inside the anchor that it refers to: move the alias out of the \
+                 anchor"
+                    .to_owned(),
+            ));
         };
         self.spend(&at, node.weight())?;
         Ok(node.clone())

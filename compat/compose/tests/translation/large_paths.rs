@@ -94,7 +94,7 @@ fn a_refusal_names_the_limit_and_what_has_used_it() {
     for (mounts, reason) in [
         (
             "./small:/a, ./two:/b",
-            "at least 101 KiB, and all paths share 1000 KiB, used by ./small (900 KiB).",
+            "at least 101 KiB, and the limit for all uploaded paths together is 1000 KiB, used by ./small (900 KiB).",
         ),
         ("./site:/srv", "it has more than 200 files"),
     ] {

@@ -118,7 +118,12 @@ fn a_collision_is_an_error_until_the_user_names_the_volume() {
         Deployed::default(),
         cluster(&[("cache", "s_data")], &["s_data"]),
     ] {
-        check(&deployed, &BOTH, DATA, Err("would both be volume s_data"));
+        check(
+            &deployed,
+            &BOTH,
+            DATA,
+            Err("would both be stored in volume s_data"),
+        );
         check(
             &deployed,
             &[named, BOTH[1], "c ./data:/c"],
@@ -131,13 +136,13 @@ fn a_collision_is_an_error_until_the_user_names_the_volume() {
         &empty,
         &["a ./a/b:/d", "b ./a-b:/d"],
         "",
-        Err("would both be volume s_a-b"),
+        Err("would both be stored in volume s_a-b"),
     );
     check(
         &empty,
         &["a /a/b, /a-b"],
         "",
-        Err("would both be volume s_a.a-b"),
+        Err("would both be stored in volume s_a.a-b"),
     );
     let running = cluster(&[("b", "s_a-b")], &[]);
     check(
@@ -166,7 +171,7 @@ fn numbered_names_of_an_earlier_release_stay() {
         &running,
         &[BOTH[0], "c ./data-2:/d"],
         "",
-        Err("would both be volume s_data-2"),
+        Err("would both be stored in volume s_data-2"),
     );
     check(
         &running,

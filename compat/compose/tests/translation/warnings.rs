@@ -79,7 +79,7 @@ fn empty_variables_are_named_once_and_with_their_effects() {
     );
     check(
         "image: i, command: [$2y$05$abc]",
-        &["loses $abc, because no such variable is set: write $$"],
+        &["without $abc, because no such variable is set: write $$"],
         &[],
     );
     for (mount, part) in [
@@ -254,7 +254,7 @@ fn a_misspelt_name_is_an_error_if_the_route_has_its_guard_from_that_name() {
         };
         let result = translated(&deployed, &file("x-hosts: a.test, x-path: /api"));
         assert_eq!(
-            result.is_err_and(|error| error.contains("write x-host")),
+            result.is_err_and(|error| error.contains("rename the key to x-host")),
             is_refused
         );
     }
