@@ -41,12 +41,13 @@ pub(crate) async fn rotate(client: &Client) -> Result<()> {
     .await;
     // After a refusal, too: the shell may already have emptied the user's only key file.
     hand_over(drawn.as_ref().map_or(&present, |key| &key.text))
-        .context("cannot print the key, so it was not replaced")?;
-    let key = drawn.context("the key was not replaced")?;
+        .context("cannot print the new backup key, so the old key was not replaced")?;
+    let key = drawn.context("the backup key was not replaced")?;
     let _wait = Wait::at_most(USE_DEADLINE, "the change of the backup key");
     let used = call_within(USE_DEADLINE, client.backups().use_backup_key(key)).await;
     used.context(
-        "the cluster did not confirm the new key; keep the printed key, which also decrypts all earlier backups",
+        "the cluster did not confirm the new backup key; keep the printed key, which also decrypts all earlier \
+         backups",
     )?;
     crate::message::lines(
         "Replaced the backup key. Keep the new key outside the cluster: it decrypts all backups, including earlier \

@@ -258,8 +258,8 @@ async fn wait_for_volumes(mut awaited: Vec<String>, client: &Client) -> Result<(
         if pending.is_empty() {
             ensure!(
                 doubted.is_empty(),
-                "the cluster is restored, but the tasks of these volumes wait until you choose a copy: {}; to see the \
-                 choices, run `swarmlet doctor`",
+                "the cluster is restored, but the tasks of these volumes wait until you choose which copy of the \
+                 data to use: {}; to see the choices, run `swarmlet doctor`",
                 doubted.join(", ")
             );
             return Ok(());

@@ -239,8 +239,8 @@ fn unnamed_data(task: &Task, node: &Node) -> Vec<String> {
     let moves = task.is_member() && task.is_live() && task.home.is_none();
     let left = task.spec.written_paths().filter(|_| moves).map(|path| {
         format!(
-            "WARNING: task {name} writes to {}, which stays on {host}: unless it is shared storage, copy it to the task's \
-             next node",
+            "WARNING: task {name} writes to {}, which stays on {host}: unless that path is on shared storage, copy \
+             its contents to the task's next node",
             printable(path)
         )
     });
@@ -252,9 +252,10 @@ fn warnings(state: &State, node: &Node, rest: Rest) -> Vec<String> {
     let held = volumes::held_by(state, node).map(|volume| {
         let name = &volume.name;
         let advice = match rest {
-            _ if volume.is_per_node => "it remains in Docker on that host".to_owned(),
+            _ if volume.is_per_node => "the volume remains in Docker on that host".to_owned(),
             Rest::OtherNodes => format!(
-                "its tasks cannot run without that node; to move it, run `swarmlet volume move {name} NODE`"
+                "tasks that use the volume cannot run without that node; to move the volume, run `swarmlet volume \
+                 move {name} NODE`"
             ),
             Rest::Nothing => format!("to save it, first run `swarmlet volume backup {name} FILE`"),
         };

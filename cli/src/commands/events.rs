@@ -77,7 +77,8 @@ fn write(text: &str) -> io::Result<()> {
 
 fn note(missing: v1::MissingEvents) -> String {
     format!(
-        "NOTE: this manager no longer has the events up to log index {} ({}). Other managers may have them.",
+        "NOTE: older events are missing: this manager no longer has the events up to index {} ({}). To look for \
+         them, run the command on another manager.",
         missing.index,
         Timestamp(missing.at_ms)
     )

@@ -179,7 +179,8 @@ async fn follow_size(input: &mpsc::Sender<v1::ExecInput>) -> anyhow::Error {
     let mut changes = match signal(SignalKind::window_change()) {
         Ok(changes) => changes,
         Err(error) => {
-            return anyhow::Error::new(error).context("cannot follow the terminal's size");
+            return anyhow::Error::new(error)
+                .context("cannot watch for changes of the terminal's size");
         }
     };
     // It may have changed since the start.

@@ -185,7 +185,9 @@ async fn open(client: &Client, request: &v1::ExecForward) -> Result<Remote> {
     let messages = futures_util::stream::poll_fn(move |context| messages.poll_recv(context));
     let mut output = match call(client.exec().run(messages)).await {
         Err(ClientError::Refused(text)) if text.starts_with("the first message") => {
-            bail!("the manager runs a version of swarmlet that cannot forward ports: upgrade it")
+            bail!(
+                "the manager runs a version of swarmlet that cannot forward ports: upgrade swarmlet on the manager"
+            )
         }
         answer => answer?,
     };

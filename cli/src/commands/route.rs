@@ -73,7 +73,9 @@ async fn logs(mut args: RouteLogsArgs, client: &Client) -> Result<()> {
     while let Some(message) = stream.message().await? {
         match message.kind {
             Some(Kind::Source(source)) => drop(hosts.insert(source.task_id, source.hostname)),
-            Some(Kind::Warning(text)) => eprintln!("warning: requests are missing: {text}"),
+            Some(Kind::Warning(text)) => {
+                eprintln!("warning: some requests are missing from this log: {text}")
+            }
             Some(Kind::Lines(found)) => {
                 for one in found.lines {
                     let row = RequestRow::new(

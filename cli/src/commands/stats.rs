@@ -70,7 +70,8 @@ pub(crate) async fn run(mut args: StatsArgs, target: &Target) -> Result<()> {
     }
     if rows.iter().any(|row| row.memory_bytes.is_none()) {
         eprintln!(
-            "note: a task has values after it has run for 10 s, on a ready node of version 0.3 or later"
+            "note: some tasks show no CPU and memory usage: usage appears after a task has run for 10 s, and only if \
+             its node is ready and runs swarmlet 0.3 or later"
         );
     }
     Ok(())

@@ -48,7 +48,10 @@ pub(super) async fn update(args: &ServiceUpdateArgs, client: &Client) -> Result<
     }
     if !args.project.env_file.is_empty() && !args.flags.wait.quiet {
         // The flag of `service create` has the other meaning.
-        eprintln!("note: --env-file only chooses the stack; --env-add sets variables");
+        eprintln!(
+            "note: --env-file is only used to find the stack's name: to set variables in the service, pass \
+             --env-add"
+        );
     }
     for (service, image) in updates {
         let mut edit = edit.clone();

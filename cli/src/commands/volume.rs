@@ -140,7 +140,7 @@ async fn give_up(name: &str, client: &Client) -> Result<()> {
             .find(|one| !one.is_per_node && one.identity.as_deref() != Some(Volume::LOST));
         if let Some(latest) = latest.filter(|one| one.hostname != holders) {
             eprintln!(
-                "Tasks last used the copy on {}. The others are outdated.",
+                "Tasks last used the copy on {}. The copies on other nodes are outdated.",
                 latest.hostname
             );
         }

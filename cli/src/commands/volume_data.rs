@@ -296,7 +296,10 @@ impl NewFile {
 
     /// Returns a warning if it has kept the file that it replaces, because that is much larger.
     async fn finish(mut self) -> Result<Option<String>> {
-        ensure!(self.is_complete, "the manager has not sent all of it");
+        ensure!(
+            self.is_complete,
+            "the manager did not send the complete backup"
+        );
         // Only the flush reports the error of the last write.
         self.file.flush().await?;
         self.file.sync_all().await?;

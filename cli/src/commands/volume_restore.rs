@@ -41,11 +41,12 @@ fn request(saved: &SavedVolume) -> Result<v1::RestoreVolumeRequest> {
     let location = saved.location.as_ref().map_or(Some(String::new()), bucket);
     ensure!(
         location.is_some() || saved.set.is_none(),
-        "--set cannot be combined with a local path: remove --set, and specify the file SET/volumes/NAME.backup"
+        "--set cannot be combined with a local path: remove --set, and specify the backup file, as in \
+         DIRECTORY/20261226T031500Z/volumes/VOLUME.backup"
     );
     let key = saved.key_file.as_ref().map(|path| {
         let key = crate::small_file::text(path);
-        key.with_context(|| format!("cannot read the key from {}", path.display()))
+        key.with_context(|| format!("cannot read the backup key from {}", path.display()))
     });
     Ok(v1::RestoreVolumeRequest {
         name: saved.volume.clone(),
@@ -207,15 +208,20 @@ type Source = Pin<Box<dyn AsyncRead>>;
 /// Also returns whether opening it again gives the same bytes.
 async fn open(path: &str) -> Result<(Source, bool)> {
     if path == "-" {
-        ensure!(!io::stdin().is_terminal(), "standard input is a terminal");
+        ensure!(
+            !io::stdin().is_terminal(),
+            "standard input is a terminal: pipe the backup into the command, or \
+             specify a file instead of -"
+        );
         return Ok((Box::pin(tokio::io::stdin()), false));
     }
     let file = File::open(path).await?;
     let found = file.metadata().await?;
     ensure!(
         !found.is_dir(),
-        "it is a directory: if it contains backups, specify a file SET/volumes/NAME.backup; only if it contains the \
-         volume's own files, pack them with `tar -C {path} -cf FILE .`"
+        "it is a directory: if it contains backups, specify one backup file, such as \
+         20261226T031500Z/volumes/VOLUME.backup; only if it contains the volume's own files, pack them with `tar \
+         -C {path} -cf FILE .`"
     );
     Ok((Box::pin(file), found.is_file()))
 }

@@ -38,7 +38,8 @@ impl Connection {
                     && status.message().starts_with("the first message")
                 {
                     true => Status::failed_precondition(
-                        "the manager runs a version of swarmlet that cannot copy files: upgrade it",
+                        "the manager runs a version of swarmlet that cannot copy files: upgrade swarmlet on the \
+                         manager",
                     ),
                     false => status,
                 }

@@ -51,8 +51,9 @@ pub(super) fn warnings<'a>(
         let targets: Vec<&str> = files.map(|file| file.target.as_str()).collect();
         (!targets.is_empty()).then(|| {
             format!(
-                "service {} may not get your new {}, because files that a container wrote to the volume are not \
-                 overwritten: add :ro if containers only read them; otherwise, check them with `swarmlet exec`",
+                "service {} may keep an old version of {}, because a deployment does not overwrite files that a \
+                 container changed: add :ro if containers only read the files; otherwise, overwrite them manually \
+                 (see docs/reference/volumes.md#relative-paths)",
                 service.spec.name,
                 targets.join(", ")
             )
@@ -103,7 +104,7 @@ mod tests {
         let running = [&stack.services[0].spec];
         let found = warnings(&stack, running, |name| name == "shop_data-app.db").concat();
         assert!(
-            found.contains("shop_db may not get your new /data/app.db,"),
+            found.contains("shop_db may keep an old version of /data/app.db,"),
             "{found}"
         );
         assert!(warnings(&stack, running, |_| false).is_empty());

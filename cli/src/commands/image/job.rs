@@ -49,7 +49,9 @@ pub(super) fn call<'a>(
     let refuse = |key: &str| match place {
         Place::Here => Ok(()),
         Place::Node => {
-            bail!("{key} only works in a local build: remove the key, or build without --build-on")
+            bail!(
+                "{key} only works in a local build: remove it from the build section, or build without --build-on"
+            )
         }
     };
     if !build.ssh.is_empty() {
@@ -216,8 +218,7 @@ mod tests {
             Place::Node,
             "--file=D -- https://a/b.git",
         );
-        let refusal =
-            "ssh only works in a local build: remove the key, or build without --build-on";
+        let refusal = "ssh only works in a local build: remove it from the build section, or build without --build-on";
         check("{ssh: [default]}", Place::Node, refusal);
     }
 }

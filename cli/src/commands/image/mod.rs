@@ -68,7 +68,8 @@ async fn push(args: &ImagePushArgs, client: &Client) -> Result<()> {
         let reference: ImageReference = name.parse()?;
         ensure!(
             !reference.has_digest(),
-            "cannot push {name}, because the name has a digest: run `docker tag`, and push the new name"
+            "cannot push {name}, because the name has a digest: add a tag with `docker tag IMAGE NAME:TAG`; then run \
+             `swarmlet image push NAME:TAG`"
         );
     }
     let nodes = client

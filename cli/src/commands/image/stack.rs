@@ -387,7 +387,7 @@ fn explained(error: &anyhow::Error, image: &str, platform: &str) -> Failed {
         Some(ClientError::Unavailable(_) | ClientError::Broken(_) | ClientError::Deadline(_))
     );
     let mut reason = match is_away || error.is::<engine::NotStored>() {
-        true => format!("the cluster did not get {image}, and nothing was deployed"),
+        true => format!("the cluster did not receive image {image}, and nothing was deployed"),
         false => {
             format!("the build of {image} for {platform} failed, and nothing was deployed")
         }

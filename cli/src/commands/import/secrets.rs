@@ -40,7 +40,7 @@ pub(super) async fn copy(
             eprintln!("Error: cannot copy secret {name}: {error:#}");
             missing += 1;
         } else {
-            eprintln!("Secret {name} is copied.");
+            eprintln!("Secret {name} was copied to the cluster.");
         }
     }
     ensure!(

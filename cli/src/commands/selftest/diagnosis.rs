@@ -113,7 +113,7 @@ fn closed(path: &PathEvidence<'_>, trial: Trial) -> Option<Advice> {
         ),
         _ => (
             task_ports(path.to),
-            "published ports use the relay, which is slower",
+            "connections to published ports go through the slower proxy between hosts (the relay)",
         ),
     };
     if trial == Trial::TaskPort && path.works(Trial::ProbePort) == Some(true) {

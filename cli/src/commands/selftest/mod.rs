@@ -136,8 +136,11 @@ pub(crate) async fn run(args: &SelftestArgs, target: &Target) -> Result<ExitCode
     };
     let (Some(result), Some(removal)) = (result, &removal) else {
         let rest = match removal {
-            Some(Ok(())) => "Its stack is removed.".to_owned(),
-            _ => format!("The leader removes the rest within {} s.", LEASE.as_secs()),
+            Some(Ok(())) => "The temporary stack was removed.".to_owned(),
+            _ => format!(
+                "The leader removes the rest of the temporary stack within {} s.",
+                LEASE.as_secs()
+            ),
         };
         eprintln!("The test was interrupted, and has no result. {rest}");
         return Ok(ExitCode::from(INTERRUPTED));
@@ -182,7 +185,7 @@ fn clean_up(removal: &Result<()>) -> Check {
         Err(error) => {
             let advice = Advice::new(
                 "a host or the leader is not responding",
-                "fix the other failures; the leader then removes the rest",
+                "fix the other failures; the leader then removes the rest of the temporary stack",
             );
             Subject::CleanUp.failed(&[], format!("{error:#}"), advice)
         }

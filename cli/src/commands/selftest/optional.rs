@@ -39,7 +39,7 @@ pub(super) async fn kernel_path(stack: &Stack<'_>, tested: &[Site]) -> Vec<Check
                 let found = format!("{} Mbit/s in each direction at once; through the relay {} Mbit/s", kernel / 1_000_000, relay / 1_000_000);
                 return Subject::KernelPath.passed(&ends, found);
             }
-            Ok(None) => "connections fall back to the relay".to_owned(),
+            Ok(None) => "connections do not use the kernel path, and fall back to the proxy between hosts (the relay)".to_owned(),
             Err(error) => format!("{error:#}"),
         };
         let [source, target] = ends.map(|node| node.description.address);

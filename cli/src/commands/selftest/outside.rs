@@ -61,7 +61,8 @@ async fn ask(host: &str, port: u16, token: &str, tasks: &[Task]) -> Check {
         let answer = match within(CONNECT_TIMEOUT, TcpStream::connect((host, port))).await {
             Ok(mut stream) => greet(&mut stream, token, ECHO).await,
             Err(fault) if number == 0 => {
-                let remedy = "a firewall may close this port on purpose; to test this, allow TCP 30000-32767 from this computer";
+                let remedy = "no action is needed if your firewall is meant to block this port; to run this check, \
+                     allow TCP 30000-32767 from this computer to the hosts";
                 return Subject::ThisComputer.skipped(
                     &[],
                     format!("cannot connect to port {port} of {host}: {}", fault.text),
@@ -204,7 +205,7 @@ pub(super) async fn bucket(client: &Client, nodes: &[Node]) -> Result<Option<Che
             ),
             Err(error) => {
                 let advice = Advice::new(
-                    "the bucket is missing or unreachable, or the managers lack a permission",
+                    "the bucket is missing or unreachable, or the managers are missing a permission",
                     "compare the bucket and the managers' policy with docs/reference/backups.md",
                 );
                 Subject::Bucket.failed(&leader, error.to_string(), advice)

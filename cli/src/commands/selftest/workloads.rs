@@ -231,7 +231,7 @@ async fn move_volume<'a>(
         .context("the move takes too long")?;
     ensure!(
         matches!(ended.context("cannot move a volume")?, Ended::Done(_)),
-        "the target has the volume already"
+        "the target host already has the volume"
     );
     let readers = stack.running(STORE, |task| task.id != writer.id).await?;
     let reader = readers

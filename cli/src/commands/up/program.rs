@@ -138,7 +138,8 @@ fn missing(machine: &str) -> Failure {
     Failure::new(
         format!("this swarmlet binary does not run on the host ({machine})"),
         format!(
-            "run install.sh with --client, or pass a binary for Linux on {machine} with --binary"
+            "run install.sh with --client on this computer to get the Linux binaries, or pass a binary for Linux on \
+             {machine} with --binary"
         ),
     )
 }
