@@ -158,7 +158,9 @@ fn run(cli: Cli) -> Result<ExitCode> {
             #[cfg(target_os = "linux")]
             None => crate::host::lb::run(&args)?,
             #[cfg(not(target_os = "linux"))]
-            None => anyhow::bail!("the balancer needs a Linux host: run the command there"),
+            None => {
+                anyhow::bail!("the balancer only runs on Linux: run the command on a Linux host")
+            }
         },
         Command::JoinToken(args) => one_thread()?.block_on(async {
             commands::cluster::join_token(&args, &target.connect().await?).await
@@ -243,7 +245,7 @@ fn restore(args: &ClusterRestoreArgs, target: &Target) -> Result<()> {
     }
     one_thread()?.block_on(async {
         let client = target.connect().await.context(
-            "cannot restore (on a new host, give the backup key with --key-file or SWARMLET_BACKUP_KEY)",
+            "cannot restore (on a new host, pass the backup key with --key-file or SWARMLET_BACKUP_KEY)",
         )?;
         commands::cluster_backup::restore(args, request, &client).await
     })

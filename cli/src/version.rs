@@ -20,7 +20,7 @@ pub(crate) fn skew_warning(command: &str, host: &str) -> Option<String> {
     let (own, other) = (minor(command)?, minor(host)?);
     let advice = if own[0] != other[0] || own[1].abs_diff(other[1]) > 1 {
         format!(
-            "they may differ by one minor version at most; install version {host} on this computer"
+            "the versions may differ by one minor version at most; install version {host} on this computer"
         )
     } else if own > other {
         // Protocol Buffers drop unknown fields without an error.

@@ -236,8 +236,9 @@ pub(super) async fn request_leave(
     let left = call_within(LEAVE_DEADLINE, client.local().leave(request)).await?;
     for name in left.volumes {
         eprintln!(
-            "WARNING: the data of volume {name} is only on this host, and remains in Docker. Its tasks wait until the \
-             host joins again. To move the volume then, run `swarmlet volume move {name} NODE`."
+            "WARNING: the data of volume {name} is only on this host, and remains in Docker. Tasks that use the \
+             volume wait until the host joins again. To move the volume after that, run `swarmlet volume move \
+             {name} NODE`."
         );
     }
     start::wait_for_end(socket, pid).await;

@@ -90,7 +90,7 @@ impl CertificateRow {
 
     pub(crate) fn unfinished(&self) -> String {
         format!(
-            "the order for {} is not complete yet: see `swarmlet certificate ls`",
+            "the certificate for {} has not been issued yet: to check its state, run `swarmlet certificate ls`",
             self.name
         )
     }
@@ -182,7 +182,10 @@ mod tests {
         check(
             view.clone(),
             "letsencrypt|ordering|||",
-            Some("the order for a.example is not complete yet: see `swarmlet certificate ls`"),
+            Some(
+                "the certificate for a.example has not been issued yet: to check its state, run `swarmlet \
+                 certificate ls`",
+            ),
         );
         (view.ordering, view.not_after_ms, view.renew_at_ms) = (false, day(100), day(70));
         check(

@@ -84,7 +84,7 @@ pub(super) fn prepare(ssh: &mut Command) -> Result<TempDir, Failure> {
     };
     attempt().map_err(|error| {
         Failure::new(
-            format!("cannot create a key with ssh-keygen: {error}"),
+            format!("cannot create an SSH key with ssh-keygen: {error}"),
             "install an OpenSSH client, and check TMPDIR",
         )
     })
@@ -132,8 +132,8 @@ pub(super) fn explain(cluster: &str, said: &str) -> Option<Failure> {
             "set AWS_REGION, or run `aws configure`",
         ),
         _ if has(&["ParameterNotFound"]) => Failure::new(
-            format!("this account and region have no parameter /swarmlet/{cluster}"),
-            "check the name, AWS_PROFILE and AWS_REGION; a new cluster needs a few minutes",
+            format!("this account and region have no SSM parameter /swarmlet/{cluster}"),
+            "check the cluster name, AWS_PROFILE and AWS_REGION; a new cluster needs a few minutes",
         ),
         _ if has(&[
             "TargetNotConnected",
@@ -143,13 +143,14 @@ pub(super) fn explain(cluster: &str, said: &str) -> Option<Failure> {
         {
             Failure::new(
                 "the instance is not connected to Systems Manager",
-                "check that it runs, and that `aws ssm describe-instance-information` lists it",
+                "check that the instance is running, and that `aws ssm describe-instance-information` lists it",
             )
         }
         _ if has(&["Permission denied ("]) => Failure::new(
-            "the host rejects the key of EC2 Instance Connect",
+            "the host rejects the SSH key of EC2 Instance Connect",
             format!(
-                "install the package ec2-instance-connect there, or specify its user, as in aws://ubuntu@{cluster}"
+                "install the package ec2-instance-connect on the host, or specify the login user, as in \
+                 aws://ubuntu@{cluster}"
             ),
         ),
         Some(action) if has(&["Throttling", "TooManyRequests"]) => {
@@ -220,7 +221,7 @@ async fn instances(cluster: &str) -> Result<Vec<String>, Failure> {
         .collect();
     match instances.is_empty() {
         true => Err(Failure::new(
-            format!("the parameter {parameter} lists no instance"),
+            format!("the SSM parameter {parameter} lists no instance"),
             "use the cluster name that was passed to `swarmlet join --aws`",
         )),
         false => Ok(instances),

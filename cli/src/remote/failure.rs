@@ -50,12 +50,12 @@ pub(super) fn explain(host: &SshHost, code: Option<i32>, said: &str) -> Failure 
             None => host.name.clone(),
         };
         (
-            "the host's key has changed",
+            "the host's SSH key has changed",
             format!("if the host was reinstalled, remove its old key (ssh-keygen -R {name})"),
         )
     } else if has("Host key verification failed") {
         (
-            "this computer does not know the host's key",
+            "this computer does not know the host's SSH key",
             format!("run `{login}` once, and confirm the key"),
         )
     } else if has("Permission denied (") {
@@ -91,8 +91,8 @@ pub(super) fn explain(host: &SshHost, code: Option<i32>, said: &str) -> Failure 
         (
             "the swarmlet daemon is not running",
             match host.cluster {
-                Some(_) => format!("run `sudo systemctl start swarmlet` there (`{login}`)"),
-                None => format!("start it (`{login} sudo systemctl start swarmlet`)"),
+                Some(_) => format!("run `sudo systemctl start swarmlet` on the host (`{login}`)"),
+                None => format!("start the daemon (`{login} sudo systemctl start swarmlet`)"),
             },
         )
     } else if code == Some(SSH_FAILED) || code.is_none() {
@@ -128,13 +128,12 @@ mod tests {
         check(
             255,
             "@ WARNING: REMOTE HOST IDENTIFICATION HAS CHANGED! @\r\nHost key verification failed.\r\n",
-            "the host's key has changed: if the host was reinstalled, remove its old key (ssh-keygen -R \
-             '[h]:22')",
+            "the host's SSH key has changed: if the host was reinstalled, remove its old key (ssh-keygen -R '[h]:22')",
         );
         check(
             255,
             "Host key verification failed.\r\n",
-            "this computer does not know the host's key: run `ssh -p 22 dev@h` once, and confirm the key",
+            "this computer does not know the host's SSH key: run `ssh -p 22 dev@h` once, and confirm the key",
         );
         check(
             255,
@@ -166,7 +165,7 @@ mod tests {
         check(
             1,
             "Error: Cannot connect to the swarmlet daemon at unix:///s. Is the daemon running?\n",
-            "the swarmlet daemon is not running: start it (`ssh -p 22 dev@h sudo systemctl start swarmlet`)",
+            "the swarmlet daemon is not running: start the daemon (`ssh -p 22 dev@h sudo systemctl start swarmlet`)",
         );
         check(
             1,

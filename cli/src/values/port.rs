@@ -201,13 +201,18 @@ fn fields(text: &str) -> Result<Vec<(String, &str)>, String> {
                 // Otherwise a mistyped option would become a name.
                 if !field.contains('.') {
                     return Err(format!(
-                        "invalid field: {field}: expected strip-path or KEY=VALUE; for another host name without a \
-                         dot, write host={field}"
+                        "invalid field: {field}: expected KEY=VALUE, raw, strip-path, http1-only or passthrough; for \
+                         another host name without a dot, write host={field}"
                     ));
                 }
                 ("host", field)
             }
-            None => return Err(format!("invalid field: {field}: expected KEY=VALUE")),
+            None => {
+                return Err(format!(
+                    "invalid field: {field}: expected KEY=VALUE, raw, strip-path, http1-only or \
+                 passthrough"
+                ));
+            }
         };
         fields.push((key.trim().to_lowercase(), value));
     }
@@ -387,7 +392,7 @@ mod tests {
             assert_eq!((all.len(), &*shown.join(" ")), (count, expected));
         }
         for (text, expected) in [
-            ("82-80", "or a range such as"),
+            ("82-80", "with the lower port first"),
             ("80-", "expected 1 to 65535"),
             ("target=1-2-3", "from 1 to 65535"),
             ("1-1001", "at most 1000"),
@@ -551,7 +556,8 @@ mod tests {
             ),
             (
                 "80:80,host=a.test,strippath",
-                "invalid field: strippath: expected strip-path or KEY=VALUE; for another host name without a dot, write host=strippath",
+                "invalid field: strippath: expected KEY=VALUE, raw, strip-path, http1-only or passthrough; for \
+                 another host name without a dot, write host=strippath",
             ),
             (
                 "80:80,forward=kernal",
@@ -561,14 +567,20 @@ mod tests {
                 "80:80,path=",
                 "empty path: expected a path such as /api, or /",
             ),
-            ("80:80,", "invalid field: : expected KEY=VALUE"),
+            (
+                "80:80,",
+                "invalid field: : expected KEY=VALUE, raw, strip-path, http1-only or passthrough",
+            ),
             (
                 "target=80,foo=1",
                 "invalid field key: foo: expected target, published, protocol, mode, \
                  host_ip, tls, cert, raw, host, path, strip-path, trust-proxy, redirect-to, basic-auth, allow, \
                  response-timeout, trust-header, http1-only, passthrough, proxy-protocol, accept-proxy or forward",
             ),
-            ("target=80,foo", "invalid field: foo: expected KEY=VALUE"),
+            (
+                "target=80,foo",
+                "invalid field: foo: expected KEY=VALUE, raw, strip-path, http1-only or passthrough",
+            ),
         ] {
             assert_eq!(port(text), Err(expected.to_owned()), "{text:?}");
         }

@@ -21,7 +21,8 @@ pub(crate) fn since(text: &str) -> Result<Since, String> {
         return Ok(Since::Entry(index));
     }
     moment(text).map(Since::Time).map_err(|_| {
-        format!("invalid time {text:?}: expected 42m, 2026-11-23T12:00:00Z or a log index")
+        format!("invalid time {text:?}: expected 42m, 2026-11-23T12:00:00Z or the index of an event, which --format \
+             json shows")
     })
 }
 
@@ -38,7 +39,8 @@ mod tests {
         assert_eq!(
             since("soon"),
             Err(
-                "invalid time \"soon\": expected 42m, 2026-11-23T12:00:00Z or a log index"
+                "invalid time \"soon\": expected 42m, 2026-11-23T12:00:00Z or the index of an event, which --format \
+                 json shows"
                     .to_owned()
             )
         );

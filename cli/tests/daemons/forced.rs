@@ -81,7 +81,9 @@ fn says_that_it_is_out(cluster: &Cluster, node: usize, why: &str) {
     assert_eq!(doctor.code, Some(1), "{doctor:?}");
     assert!(doctor.stdout.contains(why), "{doctor:?}");
     assert!(
-        doctor.stdout.contains("-> run `swarmlet leave --force`"),
+        doctor
+            .stdout
+            .contains("-> on this host, run `swarmlet leave --force`"),
         "{doctor:?}"
     );
     assert!(!doctor.stdout.contains("can reach TCP 2377"), "{doctor:?}");

@@ -225,7 +225,7 @@ fn hosts_that_cannot_be_used_are_named_with_the_next_step() {
         "node1",
         &["info"],
         "Error: cannot connect to the cluster through node1: the swarmlet daemon is not running: start \
-         it (`ssh node1 sudo systemctl start swarmlet`)",
+         the daemon (`ssh node1 sudo systemctl start swarmlet`)",
     );
     laptop.refused(
         "",

@@ -394,7 +394,7 @@ fn three_hosts_with_ssh_become_a_cluster() {
     let cluster = Cluster::without_swarm().unwrap();
     let computer = Computer::new(cluster.hosts.client()).unwrap();
     let machines = machines(&cluster, &computer.key().unwrap()).unwrap();
-    let reason = "this computer does not know the host's key: run `ssh";
+    let reason = "this computer does not know the host's SSH key: run `ssh";
     let reason = format!("{reason} {}` once", HOSTS[0]);
     wait_until(SOON, "an SSH server with an unknown key", || {
         let unknown = computer.swarmlet(&["--host", HOSTS[0], "node", "ls"])?;

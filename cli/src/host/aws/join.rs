@@ -307,7 +307,7 @@ impl Joiner<'_> {
     async fn init(&self) -> Result<ClusterRecord> {
         let notice = self.metadata.notice(self.aws.now()).await?;
         if let Some(notice) = notice.filter(|notice| notice.kind >= NoticeKind::Stop) {
-            bail!("it does not exist, and this host must not create it: {notice}");
+            bail!("the cluster does not exist, and this host must not create it: {notice}");
         }
         let own = self.aws.identity().await?;
         let trust = AwsTrust {

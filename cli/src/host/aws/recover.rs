@@ -54,7 +54,8 @@ impl Recovery<'_> {
         let (aws, name) = (self.aws, self.name);
         let key = aws.backup_key(name).await?.with_context(|| {
             let parameter = name.key_parameter();
-            format!("the parameter {parameter} does not exist: store the backup key there")
+            format!("cannot decrypt the backup, because the SSM parameter {parameter} does not exist: store the \
+                 backup key in that parameter (see docs/reference/backups.md#automatic-restore-on-aws)")
         })?;
         let own = self.metadata.instance_id().await?;
         let request = v1::RestoreClusterRequest {
@@ -72,10 +73,14 @@ impl Recovery<'_> {
         };
         call_within(DEADLINE, self.client.backups().restore_cluster(dry_run)).await?;
         let holder = aws.claim_restore(name, lost, &own).await?;
-        ensure!(holder == own, "instance {holder} is restoring it");
+        ensure!(holder == own, "instance {holder} is restoring the cluster");
         // An earlier holder may have finished, and left other managers behind.
         let now = aws.find_cluster(name).await?;
-        ensure!(now.as_ref() == Some(lost), "its parameter has changed");
+        ensure!(
+            now.as_ref() == Some(lost),
+            "the cluster's SSM parameter has changed, so another host may have \
+             restored the cluster"
+        );
         let answer = call_within(DEADLINE, self.client.backups().restore_cluster(request)).await?;
         eprintln!("Restored the backup in {}:", answer.set);
         for change in &answer.changes {
@@ -100,8 +105,8 @@ pub(super) async fn store_key(name: &ClusterName, aws: &Aws, client: &Client) ->
     };
     stored.await.with_context(|| {
         format!(
-            "the cluster runs, but cannot be restored from a backup until its key is in the parameter {}, encrypted \
-             with the KMS key {} (see docs/reference/backups.md#automatic-restore-on-aws)",
+            "the cluster runs, but cannot be restored from a backup until the backup key is in the SSM parameter {}, \
+             encrypted with the KMS key {} (see docs/reference/backups.md#automatic-restore-on-aws)",
             name.key_parameter(),
             name.kms_alias()
         )

@@ -110,7 +110,7 @@ async fn check(
                 "the SSM parameter {} points new hosts to another cluster",
                 name.parameter()
             ),
-            "leave this cluster and join again; or stop the other cluster and delete the parameter",
+            "leave this cluster and join again; or stop the other cluster and delete the SSM parameter",
         ));
     }
     Ok(())

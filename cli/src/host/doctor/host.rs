@@ -72,7 +72,8 @@ pub(super) fn look(case: &Case, daemon_runs: bool) -> Vec<Finding> {
 
 fn docker_swarm(swarm: &DockerSwarm) -> Finding {
     let found = match Vec::from_iter(swarm.published.iter().map(ToString::to_string)).join(", ").as_str() {
-        "" => "runs on this host too; its published ports, which `docker service ls` shows, are not free".to_owned(),
+        "" => "runs on this host too: for swarmlet's services, use ports other than those that `docker service ls` \
+             shows".to_owned(),
         ports => format!("runs on this host too, and publishes {ports}: use other ports for swarmlet's services"),
     };
     Finding::ok("Docker Swarm", found)
@@ -175,7 +176,7 @@ impl Proc {
             [open, _, most] if open.saturating_add(most / 20) >= *most => Finding::problem(
                 SUBJECT,
                 format!("{open} of at most {most} on this machine"),
-                "find the processes that hold them (lsof), or raise fs.file-max",
+                "find the processes with many open files (lsof), or raise fs.file-max",
             ),
             [open, ..] => Finding::ok(SUBJECT, format!("{open} on this machine")),
             [] => Finding::warning(SUBJECT, "unknown", "check that /proc is mounted"),
@@ -279,7 +280,7 @@ fn control_groups(root: &Path) -> Finding {
                     "version 2 without {}: these resource limits of tasks have no effect",
                     missing.join(", ")
                 ),
-                "enable them on the kernel's command line (cgroup_enable=)",
+                "enable these controllers on the kernel's command line (cgroup_enable=)",
             )
         }
         Err(_) if root.join("memory").is_dir() => Finding::ok(SUBJECT, "version 1"),

@@ -320,8 +320,8 @@ fn session(diagnosis: &v1::DiagnoseResponse) -> Finding {
 fn balancer(diagnosis: &v1::DiagnoseResponse) -> Vec<Finding> {
     const SUBJECT: &str = "balancer";
     if !diagnosis.balancer {
-        let remedy = "check its log (`journalctl -u 'swarmlet-lb-*'`, or lb.log in the data \
-                      directory), and restart the daemon";
+        let remedy = "check the balancer's log (`journalctl -u 'swarmlet-lb-*'`, or lb.log in the data directory), \
+             and restart the daemon";
         return vec![Finding::problem(SUBJECT, "not running", remedy)];
     }
     if diagnosis.port_errors.is_empty() {

@@ -133,7 +133,10 @@ fn nothing_is_restored_too_early(fleet: &Fleet, manager: &str, record: &Value) {
     let root = &record["root"].as_str().unwrap()[..16];
     let claim = format!("/swarmlet/prod/restores/{root}-0-1");
     fleet.aws.account().parameters.insert(claim, holder.clone());
-    check_failed(&fleet.run(2, &once), &format!("{holder} is restoring it"));
+    check_failed(
+        &fleet.run(2, &once),
+        &format!("{holder} is restoring the cluster"),
+    );
     fleet.aws.account().instance(&holder).terminated = true;
     fleet.power_off(2);
     fleet.host(2).reset().unwrap();
