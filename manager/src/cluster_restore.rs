@@ -210,7 +210,7 @@ impl Manager {
             // A leader that was lost may have committed the last command, whose repetition is then refused.
             let outcome = match self.plan_restore(backup, supply).await {
                 Ok((_, rest)) if rest.commands.is_empty() => return Ok(()),
-                Err(_) if is_last => "it may still take effect: run the command again",
+                Err(_) if is_last => "the restore may still take effect: run the command again",
                 _ => "nothing has changed",
             };
             if let Some(Command::Restore(last)) = commands.last() {

@@ -122,7 +122,7 @@ impl Host {
 
     async fn report(&self, volume: &str, reason: &str) {
         let reason = format!(
-            "its host {} is being terminated, and still has the data: {reason}",
+            "host {} is being terminated, and still has the volume's data: {reason}",
             self.hostname
         );
         notifier::failed(

@@ -38,8 +38,8 @@ impl OneOffs for OneOffsService {
         let size = v1::ServiceSpec::from(&spec).encoded_len();
         if size > MAX_SPEC_BYTES {
             return Err(Status::invalid_argument(format!(
-                "the command and its service have {size} bytes, but the limit is {MAX_SPEC_BYTES}: pass large data \
-                 through standard input"
+                "the command is too large: with its service's specification it has {size} bytes, but the limit is \
+                 {MAX_SPEC_BYTES}: pass large data through standard input"
             )));
         }
         schema::check(&state, self.features, Asked::Service(&spec))

@@ -32,18 +32,20 @@ pub(crate) enum AcmeError {
     )]
     NotValidated(String),
     #[error(
-        "the certificate authority does not offer the challenge tls-alpn-01: choose another CA, or use cert=SECRET"
+        "the certificate authority does not offer the challenge tls-alpn-01: choose another CA; or provide a \
+         certificate with the port option cert=SECRET"
     )]
     NoChallenge,
     #[error(
-        "the balancer of {0} has not acknowledged the challenge: on that node, run `swarmlet doctor`"
+        "the balancer of {0} has not confirmed that it is ready for the certificate authority's challenge: on that \
+         node, run `swarmlet doctor`"
     )]
     NotAcknowledged(String),
-    #[error("the certificate authority has not completed the order yet")]
+    #[error("the certificate authority has not issued the requested certificate yet")]
     Slow,
     #[error("the certificate authority issued an unusable certificate: {0}")]
     Unusable(#[from] Unusable),
-    #[error("cannot create a key or a request: {0}")]
+    #[error("cannot create a private key or a certificate request: {0}")]
     Key(#[from] rcgen::Error),
     /// The record has changed, or this manager does not lead any more.
     #[error("the attempt is outdated")]

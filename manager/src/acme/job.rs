@@ -291,5 +291,7 @@ async fn verdict(order: &mut Order) -> AcmeError {
         return AcmeError::NotValidated(detail(problem));
     }
     let problem = order.state().error.as_ref();
-    AcmeError::Refused(problem.map_or_else(|| "the order has expired".to_owned(), detail))
+    AcmeError::Refused(
+        problem.map_or_else(|| "the certificate request has expired".to_owned(), detail),
+    )
 }

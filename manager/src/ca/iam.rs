@@ -32,7 +32,11 @@ pub(super) async fn verify(
         Status::unauthenticated("this cluster was not created by `join --aws`: join with a token")
     })?;
     let (client, _) = Client::of_instance().ok_or_else(|| {
-        Status::failed_precondition("the leader is not an EC2 instance: demote it")
+        Status::failed_precondition(
+            "the leader is not an EC2 instance, so it cannot verify hosts that join with \
+             --aws: join with a token; or demote the leader with `swarmlet node demote \
+             NODE`",
+        )
     })?;
     let purpose = Purpose {
         cluster: &trust.name,

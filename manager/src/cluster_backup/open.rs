@@ -71,8 +71,8 @@ impl Backup {
         let found = Self::find(source, &key, own.map(|cluster| &cluster.id)).await;
         found.map_err(|error| match error {
             Unopened::WrongKey => Status::failed_precondition(
-                "this cluster's key does not decrypt the backup, which is damaged or belongs to another cluster: to \
-                 restore another cluster's backup, pass --key-file on a host that is not in a cluster",
+                "this cluster's backup key does not decrypt the backup, which is damaged or belongs to another \
+                 cluster: to restore another cluster's backup, pass --key-file on a host that is not in a cluster",
             ),
             Unopened::Other(text) => Status::failed_precondition(text),
         })

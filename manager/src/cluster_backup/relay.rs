@@ -80,7 +80,7 @@ impl RestoresService {
         }
         if schema::is_early(&self.raft.state(), self.features, Asked::Command(&command)) {
             return Err(Status::failed_precondition(
-                "a restore needs this version of swarmlet on every manager: finish the upgrade first",
+                "cannot restore while a manager runs an older version of swarmlet: finish the upgrade first",
             ));
         }
         Ok(propose::one(&self.raft, command).await?.changed)

@@ -75,13 +75,14 @@ impl RestoresService {
         let command = Command::ReplaceBackupKey(key.clone());
         if schema::is_early(state, self.features, Asked::Command(&command)) {
             return Err(Status::failed_precondition(
-                "a new backup key needs this version of swarmlet on every manager: finish the upgrade first",
+                "cannot replace the backup key while a manager runs an older version of swarmlet: finish the \
+                 upgrade first",
             ));
         }
         if !key.text.ends_with(sealed::key(state)?.to_text().as_str()) {
             return Err(Status::aborted(
-                "another command has just replaced the key: to print the new key that you must keep, run `swarmlet \
-                 cluster backup-key`",
+                "another command has just replaced the backup key: to print the new key that you must keep, run \
+                 `swarmlet cluster backup-key`",
             ));
         }
         let parsed = key.text.parse::<Key>();
@@ -120,13 +121,15 @@ async fn store(state: &State, key: &Key) -> Result<(), Status> {
     let reason = match timeout(SSM_WAIT, calls).await {
         Ok(Ok(())) => return Ok(()),
         Ok(Err(error @ AwsError::Denied { .. })) => {
-            format!("{error}; the managers need docs/aws/restore-policy.json")
+            format!(
+                "{error}; add the policy docs/aws/restore-policy.json to the managers' IAM role"
+            )
         }
         Ok(Err(error)) => error.to_string(),
         Err(_) => "SSM is not responding: try again".to_owned(),
     };
     Err(Status::failed_precondition(format!(
-        "the leader cannot update the backup key in the parameter {}: {reason}",
+        "the leader cannot update the backup key in the SSM parameter {}: {reason}",
         name.key_parameter()
     )))
 }

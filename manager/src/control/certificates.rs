@@ -31,7 +31,7 @@ impl ControlService {
         if authority.roots.len() > MAX_ROOTS_BYTES {
             let most = MAX_ROOTS_BYTES >> 10;
             return Err(Status::invalid_argument(format!(
-                "the root certificate file is too large: at most {most} KiB"
+                "the root certificate file is too large: use a file of at most {most} KiB"
             )));
         }
         let url = &authority.directory;

@@ -132,7 +132,7 @@ fn edit_roles(
     }
     let trust = trust.ok_or_else(|| {
         Status::failed_precondition(
-            "only a cluster that `join --aws` has created accepts IAM roles",
+            "cannot change the IAM roles that may join, because this cluster was not created by `join --aws`",
         )
     })?;
     if let Some(role) = removed

@@ -75,7 +75,8 @@ pub(super) fn validated(
 ) -> Result<ServiceSpec, Status> {
     if spec.one_off.is_some() || before.is_some_and(|before| before.one_off.is_some()) {
         return Err(Status::invalid_argument(format!(
-            "{} is a one-time command of another service, and cannot be changed: change that service",
+            "{} is a one-time command of another service, and cannot be changed: change the service that it was \
+             started from",
             spec.name
         )));
     }

@@ -32,7 +32,8 @@ pub(super) fn choose_for_copy<'a>(
         .map_err(|error| Status::failed_precondition(error.to_string()))?;
     if chosen.node.description.schema < COPY_SCHEMA {
         return Err(Status::failed_precondition(format!(
-            "node {} runs a version of swarmlet that cannot copy files: upgrade it, or run `docker cp` there",
+            "node {} runs a version of swarmlet that cannot copy files: upgrade that node; or, on that node, run \
+             `docker cp`",
             chosen.node.description.hostname
         )));
     }

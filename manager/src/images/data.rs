@@ -46,11 +46,13 @@ impl BlobData for ImageStore {
         // Without a leader, this manager's state has to do.
         is_current(&self.raft, &self.dialer).await;
         if !images::may_fetch(&self.raft.state(), &node, &digest) {
-            return Err(Status::permission_denied("no task of this node needs it"));
+            return Err(Status::permission_denied(
+                "no task of this node needs this uploaded data",
+            ));
         }
         if images::backups::returning(&self.raft.state(), &digest).is_some() {
             return Err(Status::unavailable(
-                "it has not been restored from the backup yet",
+                "this uploaded data has not been restored from the backup yet",
             ));
         }
         let bytes = self.raft.state().blob(&digest).map_or(0, |blob| blob.bytes);
@@ -123,7 +125,10 @@ impl ImageStore {
     /// Finds a holder to read a blob from, and the size of its file. A body cannot change its source, so the holder
     /// verifies its file first.
     pub(super) async fn intact_holder(&self, digest: &Digest) -> Result<(NodeLink, u64)> {
-        let mut failure = Status::not_found("every copy is damaged: push the image again");
+        let mut failure = Status::not_found(
+            "every stored copy of an image layer is damaged: to upload the image \
+             again, run `swarmlet image push IMAGE`",
+        );
         for source in self.sources(&self.holders(digest))? {
             let checked = async {
                 let mut node = self.connect(&source).await?;
@@ -190,7 +195,7 @@ async fn upload(store: ImageStore, mut client: Link) -> Result<()> {
     let (holders, failure) = spread.await;
     let failure = failure.filter(|_| holders.len() < images::COPIES);
     let warning =
-        failure.map(|error| format!("the cluster has too few copies: {}", error.message()));
+        failure.map(|error| format!("the upload is stored on too few nodes: {}", error.message()));
     let uploaded = v1::Uploaded {
         copies: holders.len() as u32,
         warning: warning.unwrap_or_default(),

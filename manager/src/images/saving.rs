@@ -79,7 +79,8 @@ impl ImageStore {
         }
         let sentence = |name| {
             format!(
-                "the backup is missing {name}, which no running node has: push or deploy it again"
+                "the backup is missing {name}, which no running node has: deploy its stack again; or, for an image \
+                 that you pushed, run `swarmlet image push IMAGE`"
             )
         };
         Ok(used.into_keys().map(sentence).collect())

@@ -144,10 +144,11 @@ impl ImageStore {
         let sources = images::sources(&self.raft.state(), holders, &self.node);
         match (holders.is_empty(), sources.is_empty()) {
             (true, _) => Err(Status::not_found(
-                "the cluster has lost it: push the image or deploy the stack again",
+                "no node has this uploaded data any more: deploy the stack again; or, for an image that you pushed, \
+                 run `swarmlet image push IMAGE`",
             )),
             (false, true) => Err(Status::unavailable(
-                "all nodes that hold it are down: see `swarmlet doctor`",
+                "all nodes that store this uploaded data are down: see `swarmlet doctor`",
             )),
             (false, false) => Ok(sources),
         }
@@ -160,7 +161,9 @@ impl ImageStore {
         holders: &[NodeId],
         target: &NodeId,
     ) -> Result<u64> {
-        let mut failure = Status::unavailable("no other node has a copy: see `swarmlet doctor`");
+        let mut failure = Status::unavailable(
+            "no other node has a copy of this uploaded data: see `swarmlet doctor`",
+        );
         let mut sources = self.sources(holders)?;
         sources.retain(|source| source != target);
         for source in &sources {

@@ -418,10 +418,13 @@ impl Reader {
                 let advice = if self.requests.is_some() {
                     "see `swarmlet doctor`"
                 } else {
-                    "use `docker logs` there"
+                    "on that node, run `docker logs`"
                 };
                 for id in lost {
-                    self.lose(id, &format!("it is not connected to a manager: {advice}"));
+                    self.lose(
+                        id,
+                        &format!("the node is not connected to a manager: {advice}"),
+                    );
                 }
             }
         }

@@ -91,7 +91,8 @@ impl Notifications for NotificationsService {
             let result = webhook::ping(&HttpClient::default(), &ping.url).await;
             result.map_err(|error| {
                 Status::failed_precondition(format!(
-                    "the ping was not delivered: {error}; check the URL, and that the managers reach it"
+                    "the ping was not delivered: {error}; check the --notify-ping URL, and that the managers can \
+                     reach it"
                 ))
             })?;
         }
@@ -128,7 +129,8 @@ impl Notifications for NotificationsService {
         .await?;
         result.map_err(|error| {
             Status::failed_precondition(format!(
-                "the test message was not delivered: {error}; check the URL, and that the managers reach it"
+                "the test message was not delivered: {error}; check the --notify URL, and that the managers can \
+                 reach it"
             ))
         })?;
         Ok(shown(&self.raft.state()))

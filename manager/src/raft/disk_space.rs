@@ -106,7 +106,8 @@ impl FreeSpace {
             (false, true) => {
                 tracing::error!(
                     free,
-                    "too little free disk space: this manager cannot write as the leader"
+                    "too little free disk space: this manager cannot store cluster changes while it is the leader; \
+                     free up disk space on this host"
                 )
             }
             (true, false) => {

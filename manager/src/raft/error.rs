@@ -164,7 +164,7 @@ pub enum ProposeError {
     #[error("{0}")]
     DisksFull(FullDisks),
     /// Too few managers had room for the entry. The outcome is unknown.
-    #[error("{0}; this change may still take effect then")]
+    #[error("{0}; this change may still take effect once there is free disk space")]
     Unstored(FullDisks),
     /// Storage failed on this manager. The outcome is unknown.
     #[error("this manager's Raft storage has failed: {0}")]

@@ -270,8 +270,8 @@ impl Driven {
         let explained = |error: VolumeError| failed(self.with_stranded(error.to_string()));
         ended.map(|result| result.map_err(explained)).unwrap_or_else(|_| {
             Err(failed(format_args!(
-                "all data is copied, but the node has not confirmed that it is in place. The {} continues when the \
-                 node responds: see `swarmlet node ls`",
+                "all data is copied, but the node has not confirmed that the volume now contains the data. The {} \
+                 continues when the node responds: see `swarmlet node ls`",
                 self.operation.kind
             )))
         })

@@ -212,8 +212,8 @@ impl Volumes {
     ) -> Result<v1::VolumeReply> {
         if let Some(marked) = &loading.marked {
             self.note(format!(
-                "using the load command stored in the backup; to use the current x-backup setting \
-                instead, pass --load-with with this value: {marked}"
+                "using the load command stored in the backup; to use the load command of the current x-backup \
+                 setting instead, pass --load-with with this value: {marked}"
             ));
         }
         let (id, service) = (loader::job_id(&operation.id), &loading.service);
@@ -264,8 +264,8 @@ impl Volumes {
         sizes.left = volume_size(&files);
         match sizes.shortfall(size) {
             Some(reason) if !loading.allows_empty => Err(failed(format_args!(
-                "loading the dump produced almost no data: {reason}. The volume is unchanged: pass a working command \
-                 with --load-with; if the result is correct, run {}",
+                "loading the dump produced almost no data: {reason}. The volume is unchanged: pass a working load \
+                 command with --load-with; if you expect an almost empty volume, run {}",
                 loader::retry_command(operation.kind, &loading.volume, "--allow-empty")
             ))),
             _ => Ok(files),

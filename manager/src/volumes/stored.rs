@@ -65,7 +65,8 @@ impl Volumes {
             .following(volume.and_then(|it| it.last_backup.as_ref()));
         done.warnings.extend(note.backup.shrunk_from.map(|earlier| {
             let (now, earlier) = (size(note.backup.bytes), size(earlier));
-            format!("this backup has {now}, and an earlier one had {earlier}: check that no data is missing")
+            format!("this backup has only {now}, and an earlier one had {earlier}: check that no data is missing \
+                 from the volume")
         }));
         note.backup.warnings = done
             .warnings
