@@ -126,8 +126,8 @@ async fn on_new_host(
     let is_wanted = root.is_some_and(|root| ca_digest(root)[..] == request.root_digest[..]);
     if !request.root_digest.is_empty() && !is_wanted {
         return Err(Status::failed_precondition(
-            "the key decrypts a backup of a different cluster, not of the lost cluster: restore that backup manually, \
-             or store the correct key",
+            "the backup key decrypts a backup of a different cluster, not of the lost cluster: store the lost \
+             cluster's backup key; or, to restore the other cluster, use `swarmlet cluster restore`",
         ));
     }
     let mut answer = describe(&backup);

@@ -140,8 +140,8 @@ async fn leads(phase: &Phase) -> Result<SocketAddr> {
     match led {
         Ok(Ok(_)) => Ok(active.address),
         Ok(Err(_)) | Err(_) => bail!(
-            "this node is now the only manager, but did not become the leader within {} s: check \
-             the daemon's log",
+            "this node is now the only manager, but did not become the leader within {} s: check the daemon's log \
+             (journalctl -u swarmlet, or daemon.log in the data directory)",
             LEAD.as_secs()
         ),
     }

@@ -146,7 +146,7 @@ async fn stop_tasks(layout: &Layout, record: &NodeRecord) -> Result<usize> {
         docker_socket: PathBuf::new(),
         blobs: swarmlet_agent::blobs::Blobs::new(layout.agent().join("blobs")),
     };
-    socket_relay::stop(&scope).context("cannot stop the relay of the Docker socket")?;
+    socket_relay::stop(&scope).context("cannot stop the proxy for the Docker socket")?;
     let stopped = timeout(TASKS_DEADLINE, stop_all(runtime, scope)).await;
     stopped.unwrap_or_else(|_| {
         bail!(

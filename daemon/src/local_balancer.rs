@@ -36,7 +36,8 @@ impl LocalBalancer for LocalBalancerService {
         let generations = self.balancer()?.status().await;
         if generations.is_empty() {
             return Err(Status::unavailable(
-                "the balancer is not running: check its log (lb.log) and the daemon's log",
+                "the balancer is not running: check its log (lb.log in the data directory) and the daemon's log \
+                 (journalctl -u swarmlet, or daemon.log)",
             ));
         }
         let texts: Result<Vec<_>, _> = generations.iter().map(serde_json::to_string).collect();

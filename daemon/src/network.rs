@@ -352,7 +352,7 @@ enum UpdateError {
     Relay(#[from] RelayError),
     #[error(transparent)]
     Kernel(#[from] KernelError),
-    #[error("cannot duplicate a socket of the relay")]
+    #[error("cannot duplicate a socket of the container network proxy")]
     Socket(#[from] io::Error),
 }
 

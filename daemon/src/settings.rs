@@ -104,7 +104,9 @@ pub fn generic_resources(texts: &[String]) -> Result<GenericResources> {
                 found.names.insert(kind.to_owned(), vec![value.to_owned()]);
                 found.amounts.insert(kind.to_owned(), 1);
             }
-            _ => bail!("{text:?}: a kind has either one number or names"),
+            _ => bail!(
+                "{text:?}: this resource kind already has a value: pass one number or only names"
+            ),
         }
     }
     Ok(found)
@@ -145,7 +147,10 @@ mod tests {
         check(&["gpu"], Err(r#""gpu": expected KIND=NUMBER or KIND=NAME"#));
         check(&["gpu=a", "gpu=a"], Err(r#""gpu=a" is given twice"#));
         for mixed in [["gpu=1", "gpu=a"], ["gpu=a", "gpu=1"], ["gpu=1", "gpu=2"]] {
-            let error = format!("{:?}: a kind has either one number or names", mixed[1]);
+            let error = format!(
+                "{:?}: this resource kind already has a value: pass one number or only names",
+                mixed[1]
+            );
             check(&mixed, Err(&error));
         }
     }

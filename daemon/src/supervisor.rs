@@ -104,7 +104,10 @@ async fn supervise(layout: &Layout, flags: &[OsString], socket: &Path) -> Result
             return Ok(ExitCode::SUCCESS);
         }
         if layout.lock().is_err() {
-            tracing::warn!("another daemon uses the data directory: not restarting this daemon");
+            tracing::warn!(
+                "another swarmlet daemon on this host has locked the data directory, so the daemon that \
+                 died is not restarted: to check the running daemon, run `swarmlet info`"
+            );
             return Ok(ExitCode::SUCCESS);
         }
     }

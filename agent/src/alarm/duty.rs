@@ -108,7 +108,7 @@ impl Duty {
             ],
             Self::KernelPath => [
                 Impairment::KERNEL_PATH,
-                "cannot use the kernel path, so the proxy or the relay forwards these connections",
+                "cannot use the kernel path, so a proxy forwards the affected connections instead",
                 "check that TCP port 2373 is open between the nodes; for details, on that node, run `swarmlet doctor`",
             ],
             Self::Renew => [
@@ -118,7 +118,8 @@ impl Duty {
             ],
             Self::DockerApi => [
                 "docker-api",
-                "cannot open its socket for Docker's API, so Docker's tools do not reach the cluster there",
+                "cannot open its socket for Docker's API, so Docker's tools cannot reach the cluster through this \
+                 node",
                 "free the socket's path, and restart the daemon (systemctl restart swarmlet)",
             ],
             Self::Vpc => [
@@ -133,8 +134,8 @@ impl Duty {
             ],
             Self::Depart => [
                 "ec2-departure",
-                "cannot leave the load balancers and the Auto Scaling group, so connections may break when the \
-                 instance terminates",
+                "cannot deregister from the AWS load balancers and the Auto Scaling group, so connections may break \
+                 when the instance terminates",
                 "compare the permissions of the instance's role with docs/aws/host-policy.json",
             ],
             Self::Credentials => [

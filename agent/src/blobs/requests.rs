@@ -66,7 +66,7 @@ impl Blobs {
                 Ok(v1::BlobReply::default())
             }
             None => Err(io::Error::other(
-                "this version of swarmlet does not support the request: upgrade it",
+                "this version of swarmlet does not support the request: upgrade swarmlet on the node",
             )),
         }
     }

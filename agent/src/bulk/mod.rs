@@ -115,7 +115,9 @@ impl Carrier {
 }
 
 fn too_old() -> io::Error {
-    io::Error::other("this version of swarmlet does not support the request: upgrade it")
+    io::Error::other(
+        "this version of swarmlet does not support the request: upgrade swarmlet on the node",
+    )
 }
 
 /// Runs code that blocks.

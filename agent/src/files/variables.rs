@@ -48,12 +48,13 @@ pub(super) fn fill<'a>(
                 .ok()
                 .filter(|text| !text.contains('\0')),
         };
-        let text =
-            text.ok_or_else(|| rejected("it is not text: read the secret from its file instead"))?;
+        let text = text.ok_or_else(|| {
+            rejected("its value is not text: read the secret from its file instead")
+        })?;
         bytes += text.len();
         if bytes >= MAX_BYTES {
             return Err(rejected(
-                "the limit is 128 KiB: read the secret from its file instead",
+                "the variable would exceed 128 KiB: read the secret from its file instead",
             ));
         }
         filled += &VariablePart::Plain(Part::Text(text.into())).source();

@@ -96,7 +96,8 @@ pub trait Runtime: Send + Sync {
         _part: &'a Task,
         _main: &'a Container,
     ) -> BoxFuture<'a, Result<Container, RuntimeError>> {
-        let reason = "a task of several containers needs a node with a container engine";
+        let reason =
+            "this node runs tasks without Docker, so it cannot run a task with several containers";
         Box::pin(std::future::ready(Err(RuntimeError::Rejected(
             reason.to_owned(),
         ))))

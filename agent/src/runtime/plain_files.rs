@@ -89,7 +89,8 @@ pub(crate) fn of_task(scope: &Scope, task: &TaskId) -> Result<PathBuf, RuntimeEr
 fn in_memory(scope: &Scope) -> Result<&Path, RuntimeError> {
     scope.files.as_deref().ok_or_else(|| {
         RuntimeError::Rejected(format!(
-            "secrets and configs need a directory in memory: mount a tmpfs at {}",
+            "cannot store the task's secrets and configs, which need a directory in memory: on that node, mount a \
+             tmpfs at {}",
             IN_MEMORY.join(" or ")
         ))
     })
@@ -139,7 +140,9 @@ pub(crate) fn own(directory: &Path) -> io::Result<()> {
     match DirBuilder::new().mode(0o700).create(directory) {
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
             if !is_own(directory) {
-                return Err(io::Error::other("it belongs to another user: remove it"));
+                return Err(io::Error::other(
+                    "the directory belongs to another user: remove the directory",
+                ));
             }
         }
         Err(error) => return Err(error),

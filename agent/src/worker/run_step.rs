@@ -104,7 +104,11 @@ impl RunStep {
         else {
             return Ok(());
         };
-        let needs = |what| RuntimeError::Rejected(format!("an IAM role needs {what}"));
+        let needs = |what| {
+            RuntimeError::Rejected(format!(
+                "the task cannot start, because its IAM role needs {what}"
+            ))
+        };
         let way = if self.runtime.kind() == RuntimeKind::Process
             || task.spec.engine_network() == Some(EngineNetwork::Host)
         {
@@ -120,10 +124,9 @@ impl RunStep {
         } else {
             Way::Relay
         };
-        let credentials = self
-            .credentials
-            .as_ref()
-            .ok_or_else(|| needs("a directory in memory: mount a tmpfs at /run"))?;
+        let credentials = self.credentials.as_ref().ok_or_else(|| {
+            needs("a directory in memory for the credentials: on that node, mount a tmpfs at /run")
+        })?;
         credentials.provide(task, way).await
     }
 

@@ -67,7 +67,8 @@ pub(crate) async fn admit(
     };
     if let Some(node) = older_manager(&phase.state()) {
         return refuse(format!(
-            "manager {} runs a version of swarmlet without viewers: ask an administrator to upgrade it",
+            "manager {} runs a version of swarmlet that does not support read-only users (viewers): ask an \
+             administrator to upgrade it",
             node.description.hostname
         ));
     }

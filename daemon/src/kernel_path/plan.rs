@@ -65,9 +65,11 @@ pub(super) enum Hold {
     NoAddress,
     #[error("a task runs on a node without a container network or an IPv4 address")]
     OutOfReach,
-    #[error("a task runs on another node, and traffic between nodes is encrypted by the relay")]
+    #[error(
+        "a task runs on another node, and traffic between nodes is encrypted by the container network proxy"
+    )]
     OtherHost,
-    #[error("the daemon does not know its containers yet")]
+    #[error("the daemon has not listed this node's containers yet")]
     Starting,
 }
 

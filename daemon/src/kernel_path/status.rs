@@ -23,7 +23,9 @@ pub(super) enum Cause {
     Unsupported(String),
     #[error("{0}")]
     Failed(String),
-    #[error("it has no tasks any more, or no longer chooses the kernel path")]
+    #[error(
+        "the port or network has no tasks any more, or is no longer set to use the kernel path"
+    )]
     Withdrawn,
 }
 
@@ -127,7 +129,7 @@ pub(super) fn status(
             }
             (Ok(_), None) => Forwarding {
                 path: Path::Unused,
-                reason: "this node has no container in it".to_owned(),
+                reason: "this node has no container in this network".to_owned(),
                 remedy: String::new(),
             },
         };

@@ -49,13 +49,16 @@ struct Relay {
 pub(super) enum RelayError {
     #[error("the balancer is down")]
     NoBalancer,
-    #[error("the running balancer has no relay: replace it with `swarmlet lb restart`")]
+    #[error(
+        "the running balancer has no proxy for the container network, so containers cannot reach containers on \
+         other hosts: on that node, run `swarmlet lb restart`"
+    )]
     NoRelay,
-    #[error("the relay did not respond within {} s", DEADLINE.as_secs())]
+    #[error("the container network proxy did not respond within {} s", DEADLINE.as_secs())]
     TimedOut,
-    #[error("cannot update the relay")]
+    #[error("cannot update the container network proxy")]
     Client(#[from] ClientError),
-    #[error("cannot exchange data with the relay")]
+    #[error("cannot exchange data with the container network proxy")]
     Json(#[from] serde_json::Error),
 }
 

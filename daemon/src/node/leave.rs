@@ -75,7 +75,7 @@ impl Node {
         match tokio::time::timeout(HAND_OVER, self.agent.hand_over_blobs()).await {
             Ok(Ok(0)) => {}
             Ok(Ok(_)) if how != Leaving::Forced => bail!(
-                "this node has the last copy of a stored image, and no other node has copied it yet: try again once \
+                "this node has the last copy of a stored image, so it did not leave the cluster: try again once \
                  `swarmlet image ls` shows more copies; to leave anyway and lose the image, pass --force"
             ),
             Ok(Ok(blobs)) => tracing::warn!(blobs, "leaving with the last copies of blobs"),

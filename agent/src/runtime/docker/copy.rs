@@ -56,8 +56,9 @@ impl EngineFiles {
         match covering(directory, &temporary, &others) {
             None => Ok(()),
             Some(target) => Err(RuntimeError::Refused(format!(
-                "{target} is in memory, and Docker cannot copy into it: if it is a relative path with :ro, change your \
-                 files and deploy again; otherwise write the file with `swarmlet exec -i SERVICE COMMAND`"
+                "{target} is in memory, and Docker cannot copy into it: if it is mounted from a relative path with \
+                 :ro, change your local files and deploy again; otherwise write the file with `swarmlet exec -i \
+                 SERVICE COMMAND`"
             ))),
         }
     }

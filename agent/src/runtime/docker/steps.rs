@@ -299,9 +299,9 @@ fn refusal(status: u16, message: String) -> RuntimeError {
         return RuntimeError::Refused(message);
     }
     match status {
-        400 if message.contains("bind source path does not exist") => {
-            RuntimeError::Rejected(format!("{message}: create it on this host first"))
-        }
+        400 if message.contains("bind source path does not exist") => RuntimeError::Rejected(
+            format!("{message}: create that path on the task's node first"),
+        ),
         400 | 403 | 404 => RuntimeError::Rejected(message),
         _ => RuntimeError::Refused(message),
     }
@@ -329,7 +329,9 @@ mod tests {
             "invalid mount config for type \"bind\": bind source path does not exist: /srv";
         assert_eq!(
             refusal(400, text(missing)),
-            RuntimeError::Rejected(format!("{missing}: create it on this host first"))
+            RuntimeError::Rejected(format!(
+                "{missing}: create that path on the task's node first"
+            ))
         );
         // What `docker system prune` removed can be created again.
         assert_eq!(

@@ -59,7 +59,8 @@ impl DockerRuntime {
             let was_written = has_mark(mark.clone()).await?;
             if reason.is_none() && was_written && self.may_restart_its_tasks().await? {
                 reason = Some(format!(
-                    "Docker Swarm has written to {data}, and may restart that service: wait a minute, or run `docker swarm leave --force` if you no longer need it"
+                    "a service of Docker Swarm has written to {data}, and may restart: wait a minute; or, if you no \
+                     longer need Docker Swarm, on that node run `docker swarm leave --force`"
                 ));
             }
             if reason.is_some() != was_written {

@@ -208,7 +208,8 @@ impl DockerRuntime {
                 None => "no longer exists",
             };
             return Err(RuntimeError::Rejected(format!(
-                "volume {name} {what} on this node, and the task does not start without its data"
+                "volume {name} {what} on this node, and the task does not start without its data: see `swarmlet \
+                 volume inspect {name}`"
             )));
         }
         Ok(())

@@ -286,7 +286,7 @@ fn save(directory: &File, before: &Record, after: &Record) -> io::Result<()> {
     let bytes: Vec<u8> = digests.flatten().collect();
     match fsetxattr(directory, RECORD, &bytes, XattrFlags::empty()) {
         Err(Errno::NOTSUP) => Err(io::Error::other(
-            "its file system has no extended attributes: enable them, or mount the path with :ro",
+            "the volume's file system does not support extended attributes: enable them, or mount the path with :ro",
         )),
         saved => Ok(saved?),
     }
