@@ -48,7 +48,8 @@ pub enum DeployError {
     )]
     NoDocument,
     #[error(
-        "SSM reaches no manager ({0}): check that the SSM agent runs there, and that their IAM role allows it to connect"
+        "SSM reaches no manager ({0}): check that the SSM agent runs on the managers, and that their IAM role \
+         allows it to connect"
     )]
     NoManager(String),
     #[error(

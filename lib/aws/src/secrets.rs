@@ -64,7 +64,9 @@ impl Client {
             None => whole,
         };
         match value.is_empty() {
-            true => Err(AwsError::Secret("its value is empty: store one".to_owned())),
+            true => Err(AwsError::Secret(
+                "the secret's value is empty: store a value in AWS".to_owned(),
+            )),
             false => Ok(value),
         }
     }
@@ -73,13 +75,16 @@ impl Client {
 fn field(whole: &[u8], key: &str) -> std::result::Result<String, String> {
     let Ok(Value::Object(mut object)) = serde_json::from_slice(whole) else {
         return Err(format!(
-            "its value is not a JSON object: remove the key {key:?}"
+            "the secret's value is not a JSON object: to use the whole value, remove the JSON key {key:?} from the \
+             reference"
         ));
     };
     match object.remove(key) {
         Some(Value::String(text)) => Ok(text),
         Some(Value::Null) => Ok(String::new()),
-        None => Err(format!("its value has no key {key:?}: correct the key")),
+        None => Err(format!(
+            "the secret's JSON value has no key {key:?}: correct the key in the reference"
+        )),
         Some(other) => Ok(other.to_string()),
     }
 }

@@ -50,7 +50,9 @@ pub enum DockerError {
     #[error("{}", .0.join("\n"))]
     Build(Vec<String>),
     /// The build needs a newer builder.
-    #[error("{0} needs Docker's plugin buildx: install it, or remove the key")]
+    #[error(
+        "{0} needs Docker's plugin buildx: install the package docker-buildx, or remove {0} from the build settings"
+    )]
     NeedsBuildx(&'static str),
     /// No machine can run the image.
     #[error("the image is for {found}, but {wanted} is needed: build or pull it with --platform")]

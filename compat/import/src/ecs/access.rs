@@ -119,7 +119,7 @@ impl Access {
             .any(|version| !["", "AWSCURRENT"].contains(version))
         {
             out.warn(format!(
-                "valueFrom {source} names a version, but swarmlet reads the current one"
+                "valueFrom {source} names a version, but swarmlet always reads the secret's current version"
             ));
         }
         let source = parts.join(":");

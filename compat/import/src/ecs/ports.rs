@@ -62,7 +62,14 @@ pub(super) fn write(task: &Task<'_>, stack: &mut Stack, out: &mut Mapping) {
             if let Some(port) = published.take_if(|port| {
                 !task.has_network_mode("host") && !stack.published.insert((*port, protocol))
             }) {
-                out.warn_at("ports", format!("another service publishes port {port}, so the cluster chooses one: write a free port, or add x-host"));
+                out.warn_at(
+                    "ports",
+                    format!(
+                        "another service publishes port {port}, so the cluster chooses another \
+                     port: set `published` to a free port, or add x-host to share the port \
+                     by host name"
+                    ),
+                );
             }
             if is_balanced {
                 out.warn_at("ports", format!(

@@ -48,7 +48,13 @@ pub(super) fn add(workload: &Workload<'_>, stack: &mut Stack) {
     let mut main = task.service(first, stack);
     if task.containers.front != task.containers.main {
         let front = task.containers.all[task.containers.front].name;
-        main.warn_at("image", format!("{front} waits for this container, so it is a sidecar. This service has the ports and the replicas of their task"));
+        main.warn_at(
+            "image",
+            format!(
+                "container {front} waits for this container, so {front} is imported as a \
+             sidecar. This service has the ports and the replicas of the whole ECS task"
+            ),
+        );
     }
     task.network(&mut main);
     ports::write(&task, stack, &mut main);
@@ -156,8 +162,8 @@ impl Task<'_> {
                 main.warn_at(
                     "secrets",
                     format!(
-                        "only a pre_start step had {key}, but steps share the secrets of their \
-                    service: to keep them apart, make the step a job"
+                        "only a pre_start step had {key}, but steps share the secrets of their service, so the \
+                         service can now read it too: to avoid that, make the step a job"
                     ),
                 );
             }
@@ -182,7 +188,7 @@ impl Task<'_> {
             let other = &self.containers.all[*index];
             if condition == "COMPLETE" {
                 out.warn(format!(
-                    "dependsOn COMPLETE: {} must now exit with code 0",
+                    "dependsOn COMPLETE is imported as SUCCESS: {} must now exit with code 0",
                     other.name
                 ));
             }
@@ -191,7 +197,7 @@ impl Task<'_> {
                 | (Role::Sidecar | Role::RunOnce, Role::Main, "START") => continue,
                 (Role::Main | Role::Step, ..) => {
                     out.warn(format!(
-                        "dependsOn {} is not imported, because a sidecar starts later",
+                        "dependsOn {} is not imported, because a sidecar starts later than this container",
                         other.name
                     ));
                     continue;
@@ -273,7 +279,8 @@ fn undo_inheritance(container: &Field<'_>, main: &Mapping, step: &mut Mapping) {
         step.set("privileged", Node::Source("false".to_owned()));
     }
     if is_inherited(step, "user") && main.get("image") == step.get("image") {
-        step.warn("the container ran as its image's default user: if that user is not root, specify it here");
+        step.warn("on ECS, the container ran as its image's default user, and this step runs as root: if the \
+             image's user is not root, set `user` to that user");
         step.set("user", "root");
     }
     if is_inherited(step, "working_dir") {

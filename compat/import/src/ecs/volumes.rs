@@ -117,8 +117,8 @@ fn share_with_step(
         None => {
             service.push("volumes", needed);
             Some(format!(
-                "only a pre_start step had {target}, but steps share the mounts of their service: to keep them apart, \
-                 make the step a job"
+                "only a pre_start step had {target}, but steps share the mounts of their service, so the service \
+                 now mounts it too: to avoid that, make the step a job"
             ))
         }
     }
@@ -160,7 +160,10 @@ fn source(
         }
         definition.warn_all(volume.take_unused());
     } else {
-        definition.warn("the file does not define this volume, so it is a new volume on one host: describe its storage here");
+        definition.warn(
+            "the file does not define this volume, so it is a new volume on one host: to use other \
+             storage, add driver and driver_opts to the volume",
+        );
     }
     let key = stack.document.key("volumes", &identity, name);
     stack.document.define("volumes", &key, definition);
@@ -213,9 +216,13 @@ fn temporary(name: &str, task: &Task<'_>, out: &mut Mapping) {
         .iter()
         .any(|one| one.role == Role::Step && mounts(one))
     {
-        return out.warn("ECS made this volume for each task. A step fills it, so all tasks now share it, and run on its host");
+        return out.warn("ECS made this volume for each task. A pre_start step fills the volume, so all tasks now \
+             share one volume, and run on the same host");
     }
-    out.warn("ECS made this volume for each task. It now keeps its files if a task is replaced on the same host");
+    out.warn(
+        "ECS made this volume for each task. The volume now keeps its files if a task is replaced on the same \
+         host",
+    );
     out.set(
         "name",
         format!(

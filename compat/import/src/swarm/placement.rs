@@ -33,7 +33,8 @@ pub(super) fn write(
             match swarm.hostname(&value.trim().into()) {
                 Some(hostname) => *constraint = format!("node.hostname {operator} {hostname}"),
                 None => deploy.warn(format!(
-                    "the swarm has no node for the constraint {constraint}: write a host name"
+                    "the swarm has no node for the constraint {constraint}: replace it with a constraint on \
+                     node.hostname"
                 )),
             }
         }
@@ -44,7 +45,8 @@ pub(super) fn write(
     {
         let tie = format!("node.hostname == {host}");
         deploy.warn(format!(
-            "{tie} is added, because the tasks write to {} there. Keep the old service there too: `docker service update --constraint-add node.hostname=={host} {}`",
+            "{tie} is added, because the tasks write to {} on that host. To keep the old service on that host too, \
+             run `docker service update --constraint-add node.hostname=={host} {}`",
             data.join(", "), super::name_of(service)
         ));
         constraints.push(tie);

@@ -102,7 +102,11 @@ fn mode(mode: &Field<'_>, out: &mut Mapping) {
         );
     }
     if replicas == 0 {
-        out.warn_at("deploy", "the service is scaled to 0, so this file stops its tasks: if it has moved already, write its number of replicas");
+        out.warn_at(
+            "deploy",
+            "the service is scaled to 0, so this file stops its tasks: if the service already \
+             runs on swarmlet, set deploy.replicas to its number of replicas",
+        );
     }
     out.set(
         "x-max-concurrent",
@@ -162,7 +166,7 @@ fn resources(resources: &Field<'_>, out: &mut Mapping) {
             item.set("discrete_resource_spec.value", value);
             out.warn_at(
                 "deploy",
-                format!("nodes offer {kind} only if their daemon has --node-generic-resource"),
+                format!("nodes offer {kind} only if their swarmlet daemon is started with --node-generic-resource"),
             );
             out.push("deploy.resources.reservations.generic_resources", item);
         }

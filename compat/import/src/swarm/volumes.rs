@@ -39,7 +39,13 @@ pub(super) fn write(
             options: swarmlet_core::model::MountOptions::default(),
         };
         if has_identifier(&written.source, service) {
-            out.warn_at("volumes", format!("{source} contains an identifier that changes, so the new tasks do not find its data: copy the data"));
+            out.warn_at(
+                "volumes",
+                format!(
+                    "{source} contains an identifier that changes, so the new tasks do not \
+                 find the existing data: copy the data to the new volume or path"
+                ),
+            );
         }
         match kind {
             MountKind::Bind => out.push("volumes", bind(&field, &written)),

@@ -99,7 +99,7 @@ fn containers_that_wait_for_each_other_are_named() {
     let import = of_json(&json!([waiting("a", "b"), waiting("b", "a")]));
     assert_eq!(
         import.warnings[1],
-        "services.b: dependsOn a is not imported, because a sidecar starts later"
+        "services.b: dependsOn a is not imported, because a sidecar starts later than this container"
     );
 }
 

@@ -68,11 +68,11 @@ fn a_wrong_name_gets_the_right_ones() {
     for (names, expected) in [
         (
             &["shpo"][..],
-            "Docker Swarm has no stack or service shpo: name one of shop",
+            "Docker Swarm has no stack or service shpo: specify one of shop",
         ),
         (
             &[],
-            "all services of Docker Swarm belong to stacks: name one of shop",
+            "all services of Docker Swarm belong to stacks: specify one of shop",
         ),
         (
             &["shop", "shop_db"],

@@ -103,7 +103,7 @@ pub enum Error {
     NotABackup,
     /// The backup was encrypted for another key.
     #[error(
-        "the key does not decrypt this backup: use the newest backup key of the cluster that wrote it"
+        "the backup key does not decrypt this backup: use the newest backup key of the cluster that wrote it"
     )]
     WrongKey,
     /// The backup has this version of the format.

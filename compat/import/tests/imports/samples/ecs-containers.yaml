@@ -2,8 +2,8 @@ name: blog
 
 services:
   database:
-    # WARNING: blog waits for this container, so it is a sidecar. This service has the ports and the
-    # replicas of their task
+    # WARNING: container blog waits for this container, so blog is imported as a sidecar. This
+    # service has the ports and the replicas of the whole ECS task
     image: mariadb
     stop_grace_period: 2m
     volumes:
@@ -49,6 +49,6 @@ services:
 
 volumes:
   data:
-    # WARNING: the file does not define this volume, so it is a new volume on one host: describe its
-    # storage here
+    # WARNING: the file does not define this volume, so it is a new volume on one host: to use other
+    # storage, add driver and driver_opts to the volume
 

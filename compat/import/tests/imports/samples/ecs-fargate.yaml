@@ -2,8 +2,8 @@ name: shop
 
 services:
   app:
-    # WARNING: proxy waits for this container, so it is a sidecar. This service has the ports and
-    # the replicas of their task
+    # WARNING: container proxy waits for this container, so proxy is imported as a sidecar. This
+    # service has the ports and the replicas of the whole ECS task
     # WARNING: container logs is not imported, because only ECS configures FireLens: send the logs
     # with a driver under `logging`
     # WARNING: taskDefinition.ephemeralStorage is not imported: {"sizeInGiB":30}
@@ -15,8 +15,8 @@ services:
     environment:
       PRICE: '$$5 {{"{{"}}net}}'
       DB_PASSWORD: '{{secret "db_password"}}'
-    # WARNING: only a pre_start step had admin_url, but steps share the secrets of their service: to
-    # keep them apart, make the step a job
+    # WARNING: only a pre_start step had admin_url, but steps share the secrets of their service, so
+    # the service can now read it too: to avoid that, make the step a job
     secrets: [db_password, admin_url]
     healthcheck:
       test:
@@ -101,8 +101,8 @@ volumes:
       o: addr=fs-0123.efs.eu-west-1.amazonaws.com,nfsvers=4.1,rsize=1048576,wsize=1048576,hard,timeo=600,retrans=2,noresvport
       device: ":/uploads"
   sockets:
-    # WARNING: ECS made this volume for each task. It now keeps its files if a task is replaced on
-    # the same host
+    # WARNING: ECS made this volume for each task. The volume now keeps its files if a task is
+    # replaced on the same host
     name: "shop_sockets-{{.Node.ID}}-{{.Task.Slot}}"
 
 secrets:

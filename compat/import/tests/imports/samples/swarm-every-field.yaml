@@ -93,7 +93,7 @@ services:
     stdin_open: true
     read_only: true
     oom_score_adj: 5
-    # WARNING: nodes offer gpu only if their daemon has --node-generic-resource
+    # WARNING: nodes offer gpu only if their swarmlet daemon is started with --node-generic-resource
     deploy:
       replicas: 2
       labels:

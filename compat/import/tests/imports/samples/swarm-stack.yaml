@@ -7,8 +7,8 @@ services:
       - data:/var/lib/postgresql/data
     secrets: [password]
     deploy:
-      # WARNING: node.hostname == host2 is added, because the tasks write to shop_data there. Keep
-      # the old service there too: `docker service update --constraint-add node.hostname==host2 shop_db`
+      # WARNING: node.hostname == host2 is added, because the tasks write to shop_data on that host.
+      # To keep the old service on that host too, run `docker service update --constraint-add node.hostname==host2 shop_db`
       placement:
         constraints: [node.hostname == host2]
 
