@@ -5,6 +5,6 @@
 # after: replace app && inside app cat /users.json
 # differs: host: replace app && inside app cat /users.json => first
 # warning: changes are lost when the container is replaced
-# manual: changes last as long as the container
+# manual: changes are lost when the container is replaced
 services:
   app: {image: probe, volumes: ["./users.json:/users.json"], command: [stat -c %a /users.json, cat /users.json]}
