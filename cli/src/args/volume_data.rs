@@ -51,7 +51,7 @@ pub(crate) struct VolumeBackupArgs {
     /// Shell command that loads the dump; saved in the backup for restores
     #[arg(long, value_name = "COMMAND", requires = "dump", value_parser = command)]
     pub(crate) load: Option<String>,
-    /// Do not ask before stopping tasks to copy a volume set up for dumps
+    /// Do not ask before replacing a file, or stopping a database
     #[arg(short, long)]
     pub(crate) yes: bool,
     #[command(flatten)]

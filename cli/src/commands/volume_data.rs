@@ -105,6 +105,13 @@ async fn backup(args: &VolumeBackupArgs, client: &Client) -> Result<v1::VolumeDo
     // No task stops for a file that cannot be written.
     let mut file = match &args.location {
         Location::Path(path) => {
+            // The volume may be damaged by now, and the file its only good backup.
+            let is_replaced = fs::metadata(path).await.is_ok_and(|file| file.is_file());
+            let question = format!("The new backup replaces the existing file {path}.");
+            ensure!(
+                !is_replaced || args.yes || crate::terminal::allows(&question).await?,
+                "not confirmed; nothing has changed"
+            );
             let file = NewFile::create(path).await;
             Some(file.with_context(|| format!("cannot write {path}"))?)
         }
