@@ -103,11 +103,17 @@ fn clash(port: &PortSpec, theirs: &PortSpec, other: &str) -> String {
     if let Some(name) = port.bypassed_name(theirs) {
         return PortSpec::guard_conflict(name, number, &format!("a name of service {other}"));
     }
-    if own.route.is_none() && theirs.options.route.is_none() {
-        return format!("port {number} {taken}: choose another port");
-    }
     let names = theirs.options.names();
     let shared = own.names().iter().find(|name| names.contains(name));
+    if own.route.is_none() && theirs.options.route.is_none() {
+        return match shared.filter(|_| own.reads_http() && theirs.options.reads_http()) {
+            Some(name) => format!(
+                "{name} on port {number} {taken}: to share the name, add a path such as x-path: /api to this port; \
+                 otherwise, choose another name"
+            ),
+            None => format!("port {number} {taken}: choose another port"),
+        };
+    }
     let is_same_route = own.can_share()
         && theirs.options.can_share()
         && own.tls.is_some() == theirs.options.tls.is_some()
