@@ -26,7 +26,7 @@ const CHARTS: [Chart; 5] = [
     Chart { name: "Requests", value: |it| rate(it.requests, it), unit: per_second, least: 1000 },
     Chart { name: "Errors", value: |it| rate(it.errors, it), unit: per_second, least: 1000 },
     Chart { name: "Latency p95", value: latency, unit: short_time, least: 10_000 },
-    Chart { name: "CPU cores", value: |it| Some(it.nano_cpus), unit: cores, least: 100_000_000 },
+    Chart { name: "CPU cores used", value: |it| Some(it.nano_cpus), unit: cores, least: 100_000_000 },
     Chart { name: "Memory", value: |it| Some(it.memory_bytes), unit: memory, least: 1 << 20 },
 ];
 

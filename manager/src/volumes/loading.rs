@@ -257,8 +257,8 @@ impl Volumes {
         files.warnings = warnings;
         if sizes.is_pair && !loading.has_passwords && operation.kind != OperationKind::Verify {
             files.warnings.push(format!(
-                "the database of service {service} did not respond, so its accounts now have the passwords from the \
-                 dump: reset any password that changed after the backup"
+                "the passwords of service {service} could not be read before the restore, so its accounts now have \
+                 those of the backup: reset any password that has changed since"
             ));
         }
         sizes.left = volume_size(&files);

@@ -242,8 +242,8 @@ impl Volumes {
                 "will be"
             };
             said.push(format!(
-                "The earlier data {is} in volume {kept}. To delete it, run `swarmlet volume rm --node {hostname} \
-                 {kept}`."
+                "The earlier data {is} in volume {kept}, which `swarmlet volume ls --copies` lists. To delete it, run \
+                 `swarmlet volume rm --node {hostname} {kept}`."
             ));
         }
         if is_outdated && state.backup_schedule().is_some() {
