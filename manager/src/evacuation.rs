@@ -122,7 +122,7 @@ impl Host {
 
     async fn report(&self, volume: &str, reason: &str) {
         let reason = format!(
-            "host {} is being terminated, and still has the volume's data: {reason}",
+            "host {} is being terminated by AWS, and the volume has not been moved off it: {reason}",
             self.hostname
         );
         notifier::failed(

@@ -51,7 +51,9 @@ async fn all_at(control: &Path) -> Result<Vec<Status>> {
 
 #[cfg(not(target_os = "linux"))]
 async fn all_at(_control: &Path) -> Result<Vec<Status>> {
-    anyhow::bail!("--control needs a Linux host: run the command on the host of the balancer")
+    anyhow::bail!(
+        "--control needs a Linux host: run the command on the host where the stand-alone balancer runs"
+    )
 }
 
 async fn of_node(client: &Client) -> Result<Vec<Status>> {

@@ -187,7 +187,9 @@ fn choose_port(requested: Option<u16>) -> Result<u16> {
     };
     if let Some(port) = requested {
         if !free(port) {
-            bail!("cannot listen on port {port} of 127.0.0.1-3: choose another port with --port");
+            bail!(
+                "cannot listen on port {port} of 127.0.0.1 to 127.0.0.3: choose another port with --port"
+            );
         }
         return Ok(port);
     }

@@ -37,7 +37,8 @@ pub(crate) fn run(command: HostCommand, target: &Target) -> Result<ExitCode> {
     if let HostCommand::Doctor(args) = &command {
         match (args.is_for_this_machine(), target.hosts.first()) {
             (true, Some(host)) => bail!(
-                "--join and the daemon flags only check the local machine: log in to {host}, and run `swarmlet doctor`"
+                "with --join or daemon flags, doctor can only check the local machine: log in to {host}, \
+                 and run `swarmlet doctor`"
             ),
             (true, None) => {}
             (false, _) => {

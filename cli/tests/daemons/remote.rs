@@ -308,6 +308,7 @@ fn doctor_checks_the_hosts_and_counts_an_unreachable_one_as_a_problem() {
     laptop.refused(
         "",
         &["--host", "node0", "doctor", "--runtime", "process"],
-        "Error: --join and the daemon flags only check the local machine: log in to node0, and run `swarmlet doctor`",
+        "Error: with --join or daemon flags, doctor can only check the local machine: log in to node0, \
+         and run `swarmlet doctor`",
     );
 }

@@ -117,8 +117,8 @@ pub(crate) fn read(mount: &Listed<'_>, draft: &Draft<'_>) -> Vec<Mark> {
     };
     let method = mark.method();
     if method.is_some() && (draft.spec.mode.is_global() || !volume.can_be_marked()) {
-        field.warn("the key has no effect: only a local volume on a single node can be backed up; write x-backup: \
-            false");
+        field.warn("the key has no effect: only a local volume on a single node can be backed up; to silence \
+            this warning, write x-backup: false");
         return marks;
     }
     // The volume of a single file has nothing else.

@@ -214,7 +214,8 @@ impl Local<'_> {
             ),
             Some(_) => travels,
             None if !volumes.is_empty() => format!(
-                "{travels}, and shows what other mounts write to volume {names}: the tasks run on the node of that volume"
+                "{travels}, and also contains the files that other mounts write to volume {names}: the tasks \
+                 run on the node of that volume"
             ),
             None if is_copy => format!(
                 "{travels}: changes are lost when the container is replaced. Add :rw to keep them, or :ro to forbid \

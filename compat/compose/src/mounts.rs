@@ -99,7 +99,7 @@ fn add(mount: &Listed<'_>, taken: &BTreeSet<String>, draft: &mut Draft<'_>) {
             if is_lost {
                 item.warn(format!(
                     "the source is empty, so each task keeps {target} in its own volume {}: specify a source or set \
-                     its variable. To keep these volumes, write only the target",
+                     its variable. To keep these volumes, specify only the target path",
                     name.replace(PER_SLOT, ".SLOT")
                 ));
             }

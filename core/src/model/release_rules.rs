@@ -89,7 +89,7 @@ impl ServiceSpec {
             return Ok(());
         }
         invalid(format!(
-            "service {} publishes no port or name {test:?} for --update-test: publish it as an additional port",
+            "service {} publishes no port or host name {test:?} for --update-test: publish it as an additional port",
             self.name
         ))
     }

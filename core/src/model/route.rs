@@ -140,7 +140,7 @@ impl PortRoute {
         };
         if !self.prefix().is_empty() {
             return Err(format!(
-                "redirect-to applies to whole names, not to the path {}: move it to the port for /",
+                "redirect-to applies to whole host names, not to the path {}: move it to the published port with path /",
                 self.path
             ));
         }

@@ -120,7 +120,7 @@ impl Logs for LogsService {
         let mut outbox = Outbox::new(sender);
         if !is_current {
             outbox.warn(format!(
-                "this manager may not know the latest tasks: {}",
+                "logs of new tasks may be missing, because this manager is out of date: {}",
                 status::why_outdated(&self.raft)
             ));
         }

@@ -154,7 +154,9 @@ async fn toggle_mark(mark: PathBuf) -> Result<(), RuntimeError> {
         removed => removed,
     });
     result.await?.map_err(|error| {
-        RuntimeError::Unfinished(format!("cannot record a writer of Docker Swarm: {error}"))
+        RuntimeError::Unfinished(format!(
+            "cannot record that a container of Docker Swarm writes to this data: {error}"
+        ))
     })
 }
 

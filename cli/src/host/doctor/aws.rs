@@ -88,7 +88,7 @@ async fn check(
         if !client.hooks(&group).await?.iter().any(|hook| hook == HOOK) {
             findings.push(Finding::warning(
                 SUBJECT,
-                format!("the group {name} has no lifecycle hook {HOOK}: it terminates hosts before they are drained"),
+                format!("the group {name} has no lifecycle hook {HOOK}: AWS terminates its hosts before they are drained"),
                 format!(
                     "aws autoscaling put-lifecycle-hook --auto-scaling-group-name {name} --lifecycle-hook-name {HOOK} \
                      --lifecycle-transition autoscaling:EC2_INSTANCE_TERMINATING --heartbeat-timeout 300 --default-result CONTINUE"

@@ -277,7 +277,7 @@ fn control_groups(root: &Path) -> Finding {
             Finding::warning(
                 SUBJECT,
                 format!(
-                    "version 2 without {}: these resource limits of tasks have no effect",
+                    "cgroup v2 lacks {}: these resource limits of tasks have no effect",
                     missing.join(", ")
                 ),
                 "enable these controllers on the kernel's command line (cgroup_enable=)",

@@ -32,7 +32,7 @@ pub(super) fn services(state: &State, backup: &State) -> (Vec<Service>, Vec<Stri
                 ));
             } else if saved.gate.is_some() {
                 lines.push(format!(
-                    "leave out service {name}: it was still waiting to be deployed"
+                    "skip service {name}: it was still waiting to be deployed"
                 ));
                 continue;
             }

@@ -134,8 +134,8 @@ fn lost(schedule: &BackupSchedule, now: Timestamp) -> Option<Finding> {
         (
             format!("{mount} is not mounted on the leader, so backup set {set} is missing from {place}, and no new \
                      backups are written"),
-            "mount the file system again; to write to the leader's own disk instead, run `swarmlet cluster update \
-             --backup-accept-unmounted`".to_owned(),
+            "mount the backup destination again on the leader; to write to the leader's own disk instead, run \
+             `swarmlet cluster update --backup-accept-unmounted`".to_owned(),
         )
     } else {
         let part = if loss.is_partial { "a part of " } else { "" };

@@ -626,7 +626,7 @@ fn services_that_cannot_run_twice_are_refused_with_the_reason() {
         (|spec| spec.release.canary = "60%".parse().ok(), "up to 50%"),
         (
             |spec| spec.release.test = Some("81".to_owned()),
-            "no port or name \"81\"",
+            "no port or host name \"81\"",
         ),
         (blue_green, "choose one of the two"),
     ];

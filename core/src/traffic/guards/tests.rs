@@ -242,7 +242,7 @@ fn options_are_refused_where_they_cannot_work() {
     for (route, expected) in [
         ("a.test/admin allow=::1", "applies to whole host names"),
         ("b.test/ redirect-to=c.test", "not a name of this port"),
-        ("b.test/x redirect-to=b.test", "applies to whole names"),
+        ("b.test/x redirect-to=b.test", "applies to whole host names"),
     ] {
         assert!(
             refusal(&site("api", &[route]), |_| {}).contains(expected),
