@@ -188,6 +188,7 @@ impl Kernel {
             inventory: Inventory::new(objects),
             has_ranges: false,
             has_ports: false,
+            unlisted: None,
             failure: None,
             firewall: Firewall::default(),
         };
@@ -232,7 +233,7 @@ impl Kernel {
         self.request(Change::Steer { tcp, udp }).await
     }
 
-    /// Sets the relay's socket for the TCP ports that are not open.
+    /// Sets the relay's socket for the TCP ports that are not open. It takes effect after the first [`Kernel::open`].
     ///
     /// # Errors
     ///
@@ -302,6 +303,9 @@ struct Owner {
     has_ranges: bool,
     /// Whether this process has set the open ports.
     has_ports: bool,
+    /// The socket for unlisted ports, until the open ports are set. Before that, it would take all connections from the
+    /// program of an earlier release.
+    unlisted: Option<OwnedFd>,
     /// The last failure to restore something. Each one is logged once.
     failure: Option<String>,
     firewall: Firewall,
@@ -325,10 +329,10 @@ impl Owner {
                 Change::Set(wanted) => self.set(&wanted),
                 Change::Open(open) => self.open(&open),
                 Change::Steer { tcp, udp } => self.steer(&tcp, &udp),
-                Change::SteerUnlisted(socket) => self
-                    .steering
-                    .set_unlisted_socket(socket.as_fd())
-                    .map_err(KernelError::from),
+                Change::SteerUnlisted(socket) => {
+                    self.unlisted = Some(socket);
+                    self.steer_unlisted()
+                }
                 Change::Check => self.check(),
                 Change::Remove => {
                     // The caller may have given up waiting.
@@ -375,7 +379,16 @@ impl Owner {
     fn open(&mut self, open: &BTreeSet<Open>) -> Result<(), KernelError> {
         self.steering.set_open(open)?;
         self.has_ports = true;
+        self.steer_unlisted()?;
         self.replace_others()
+    }
+
+    fn steer_unlisted(&mut self) -> Result<(), KernelError> {
+        if let Some(socket) = self.unlisted.as_ref().filter(|_| self.has_ports) {
+            self.steering.set_unlisted_socket(socket.as_fd())?;
+            self.unlisted = None;
+        }
+        Ok(())
     }
 
     fn steer(&mut self, tcp: &OwnedFd, udp: &OwnedFd) -> Result<(), KernelError> {

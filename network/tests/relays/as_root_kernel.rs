@@ -114,6 +114,26 @@ fn wait_until(what: &str, mut is_true: impl FnMut() -> bool) {
 }
 
 #[test]
+fn the_program_of_another_version_serves_until_the_open_ports_are_known() {
+    on_host(async |directory| {
+        drop(started(directory).await);
+        let pins = swarmlet_bpf::Steering::pinned(directory).unwrap().remove(0);
+        std::fs::rename(&pins, pins.with_file_name("other")).unwrap();
+
+        let kernel = Kernel::start(directory).unwrap();
+        kernel.set(wanted()).await.unwrap();
+        kernel.steer_unlisted(relay().0).await.unwrap();
+        let (tcp, udp) = relay();
+        kernel.steer(tcp, udp).await.unwrap();
+        assert!(ask("a1", SERVICE).unwrap().starts_with("relay"));
+
+        kernel.open(open()).await.unwrap();
+        assert!(ask("a1", SERVICE).unwrap().starts_with("relay"));
+        assert!(!pins.with_file_name("other").exists());
+    });
+}
+
+#[test]
 fn containers_reach_services_of_their_network() {
     on_host(async |directory| {
         let _kernel = started(directory).await;
