@@ -365,8 +365,9 @@ fn slow_following_gives_up_on_a_daemon_that_hangs_and_not_on_a_quiet_one() {
     });
     paused.signal(paused.pid(0, "daemon.pid"), rustix::process::Signal::STOP);
     for (follow, advice) in ending.into_iter().zip(["doctor", "use --since"]) {
-        let error = follow.waits_for("the daemon has not responded for 15 seconds");
-        assert!(error.contains(advice), "{error}");
+        follow.waits_for("the daemon has not responded for 15 seconds");
+        // The advice is on the lines below the error.
+        follow.waits_for(advice);
         assert_eq!(follow.ends(), Some(1));
     }
     // The other streams have been silent for longer.

@@ -3,6 +3,6 @@
 # flags: --wait-timeout 10s
 # differs: host: deployment => failed
 # warning: must exist on the host of each task
-# manual: an absolute path, other than those of every host
+# manual: a bind mount of an absolute path, except standard paths
 services:
   app: {image: probe, volumes: ["${OUTSIDE}/missing:/data"], entrypoint: [sh, -c, "echo probe ended; exec sleep 3600"]}

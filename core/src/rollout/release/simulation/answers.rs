@@ -216,7 +216,7 @@ fn slow_a_silent_version_is_taken_back() {
     ];
     let caught = cases.map(|(setup, rate, timeout_s)| {
         let name = format!("silent, {rate} requests a minute, timeout {timeout_s} s");
-        is_caught(&name, setup, "does not answer", &|_, random| {
+        is_caught(&name, setup, "does not respond to", &|_, random| {
             answered(SILENCE, timeout_s * 1_000, pages(rate, random))
         })
     });
@@ -251,7 +251,8 @@ fn slow_silence_does_not_hide_in_other_traffic() {
             answered(SILENCE, NEVER, vec![poll(0); 1 - at.open])
         }),
     ];
-    let caught = cases.map(|(name, traffic)| is_caught(name, (60, 0), "does not answer", &traffic));
+    let caught =
+        cases.map(|(name, traffic)| is_caught(name, (60, 0), "does not respond to", &traffic));
     assert_eq!(caught, [true; 5]);
 }
 
