@@ -97,7 +97,7 @@ fn data_that_cannot_be_in_its_mount_stays_on_its_node() {
     on(
         host,
         r#"has db 'image one'
-        refused 'task db.1 has the data' s service update --constraint-rm node.hostname==host1 db
+        refused 'task db.1 stores the data' s service update --constraint-rm node.hostname==host1 db
         grep -o '`[^`]*`' said | tr -d '`' | sed 's/^swarmlet /s /' >advice; cat advice; . ./advice; has db 'image one'
         s service update -q --constraint-rm node.hostname==host1 db; add db two; has db 'image one two'"#,
     );
@@ -139,7 +139,7 @@ fn the_data_of_tasks_of_the_last_release_is_carried_over() {
         advice='upgrade swarmlet on host2'
         refused "$advice" s service update --force updated; refused "$advice" s service scale scaled=0
         refused "$advice" s volume backup saved backup; refused "$advice" s volume move moved host1
-        s doctor | grep 'task updated.1 has the data'; has updated 'image one'"#,
+        s doctor | grep 'task updated.1 stores the data'; has updated 'image one'"#,
     );
     // The last release loses this line. It must neither return nor be deleted.
     on(second, "docker kill $(docker ps -q -f name=scaled)");

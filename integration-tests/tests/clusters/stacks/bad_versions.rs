@@ -16,7 +16,7 @@ const BAD: [(&str, &str, bool); 6] = [
     ("migration", "pre_start step 1 failed", false),
     ("500", "the new version fails", true),
     ("404", "4xx", true),
-    ("silence", "answer", true),
+    ("silence", "respond", true),
     (
         "port",
         "nothing listens on 80; the task listens on 81",
