@@ -22,7 +22,7 @@ stages = +@times=; for stage in $(1); do \
 		echo "== $$took"; \
 	done; echo "== $@ passed: $$times"
 
-.PHONY: help build deb release top-picture demo check check-format check-scripts check-clippy advisories fuzz mutants \
+.PHONY: help build deb release demo check check-format check-scripts check-clippy advisories fuzz mutants \
 	test test-long test-core test-fast test-loopback test-packets test-tour test-hosts test-prepare test-prerequisites test-build test-runner \
 	test-units test-scenarios test-raft test-daemons test-crates test-prepare-long test-slow test-simulation \
 	test-other-hosts test-kernel test-docker test-programs test-s3 \
@@ -67,11 +67,6 @@ prepare-github:
 test-long: check-workflows
 check-workflows: ## Lints GitHub's workflows; needs actionlint or micromamba.
 	.ci/check-workflows
-
-top-picture: ## Makes docs/top.svg from `swarmlet top` on a cluster on this machine; needs tmux and Python.
-	$(BUILD) --bins
-	docs/top-picture/capture $(DEBUG)/swarmlet >$(TARGET_DIR)/top.ansi
-	docs/top-picture/to-svg $(TARGET_DIR)/top.ansi docs/top.svg
 
 demo: ## Starts three nodes and ten containers on this machine, and sends requests; Ctrl-C ends it.
 	$(CARGO) run --locked --config .cargo/demo.toml -- demo $(ARGS)
