@@ -184,7 +184,7 @@ impl Node {
     }
 }
 
-/// Parses `2026-11-23T07:00:00.123456Z  INFO … table in force version=7 ports=3 unbound=0
+/// Parses `2026-11-23T07:00:00.123456Z  INFO … table applied version=7 ports=3 unbound=0
 /// took_us=41`.
 fn in_force(line: &str) -> Option<InForce> {
     let field = |name: &str| -> Option<u64> {
