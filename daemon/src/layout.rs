@@ -132,6 +132,22 @@ impl Layout {
     /// # Errors
     /// Another daemon uses the directory, or a system call failed.
     pub(crate) fn lock(&self) -> Result<File> {
+        self.try_lock()?.with_context(|| {
+            format!(
+                "another daemon uses the data directory {}: stop it first, or choose another \
+                 directory with --data-dir",
+                self.root.display()
+            )
+        })
+    }
+
+    /// Whether another process is known to hold the lock. A lock file that cannot be opened is no evidence of that.
+    pub(crate) fn is_locked(&self) -> bool {
+        matches!(self.try_lock(), Ok(None))
+    }
+
+    /// Returns `None` if another process holds the lock.
+    fn try_lock(&self) -> Result<Option<File>> {
         let path = self.root.join("daemon.lock");
         let file = private(
             &path,
@@ -139,12 +155,8 @@ impl Layout {
         )
         .map_err(|error| denied::failed(error, &format!("cannot open {}", path.display())))?;
         match flock(&file, FlockOperation::NonBlockingLockExclusive) {
-            Ok(()) => Ok(file),
-            Err(rustix::io::Errno::WOULDBLOCK) => bail!(
-                "another daemon uses the data directory {}: stop it first, or choose another \
-                 directory with --data-dir",
-                self.root.display()
-            ),
+            Ok(()) => Ok(Some(file)),
+            Err(rustix::io::Errno::WOULDBLOCK) => Ok(None),
             Err(error) => Err(error).with_context(|| format!("cannot lock {}", path.display())),
         }
     }
@@ -455,7 +467,19 @@ mod tests {
             error.starts_with("another daemon uses the data directory"),
             "{error}"
         );
+        assert!(layout.is_locked());
         drop(lock);
+        assert!(!layout.is_locked());
         layout.lock().unwrap();
+    }
+
+    #[test]
+    fn a_lock_file_that_cannot_be_opened_is_not_another_daemon() {
+        let dir = tempfile::tempdir().unwrap();
+        fs::create_dir(dir.path().join("daemon.lock")).unwrap();
+        let layout = Layout::new(dir.path().to_owned());
+        assert!(!layout.is_locked());
+        let error = layout.lock().unwrap_err().to_string();
+        assert!(error.starts_with("cannot open"), "{error}");
     }
 }

@@ -103,7 +103,7 @@ async fn supervise(layout: &Layout, flags: &[OsString], socket: &Path) -> Result
             tracing::warn!("the data directory was removed: not restarting the daemon");
             return Ok(ExitCode::SUCCESS);
         }
-        if layout.lock().is_err() {
+        if layout.is_locked() {
             tracing::warn!(
                 "another swarmlet daemon on this host has locked the data directory, so the daemon that \
                  died is not restarted: to check the running daemon, run `swarmlet info`"
