@@ -129,6 +129,12 @@ fn doctor_names_what_the_firewall_of_an_engine_lacks_or_drops() {
         ),
         (
             first,
+            "sysctl -w net.ipv4.ip_forward=0",
+            "sysctl -w net.ipv4.ip_forward=1",
+            "IP forwarding is off",
+        ),
+        (
+            first,
             inside,
             "s service rm inside",
             "iptables is not installed",

@@ -1,6 +1,7 @@
 //! Checks the container engine.
 
-use std::path::PathBuf;
+use std::fs;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use swarmlet_agent::runtime::Runtime;
@@ -12,6 +13,9 @@ use tokio::time::timeout;
 use super::{Case, Finding, host};
 
 const SUBJECT: &str = "engine";
+
+/// Whether the kernel forwards the packets of Docker's default bridge. An engine without that bridge is not checked.
+const BRIDGE_FORWARDING: &str = "/proc/sys/net/ipv4/conf/docker0/forwarding";
 
 /// The oldest engine with an API that swarmlet supports.
 const OLDEST: (u32, u32) = (20, 10);
@@ -59,6 +63,7 @@ pub(super) async fn look(case: &Case) -> Vec<Finding> {
             let version = || judge(need, Ok(&engine.version));
             let mut findings = vec![snap(&engine.storage).unwrap_or_else(version)];
             findings.extend(drops_forwarded_packets().then(dropped_packets));
+            findings.extend(forwarding(Path::new(BRIDGE_FORWARDING)));
             findings.extend(host::further_engine_disks(&engine.storage));
             return findings;
         }
@@ -91,6 +96,18 @@ fn dropped_packets() -> Finding {
         "restart Docker; if Docker uses the nftables firewall backend, run `iptables -P FORWARD ACCEPT` and restrict \
          forwarding with nftables",
     )
+}
+
+/// Docker turns forwarding on when it starts, but a later `sysctl --system` may turn it off again.
+fn forwarding(setting: &Path) -> Option<Finding> {
+    let is_off = fs::read_to_string(setting).ok()?.trim() == "0";
+    is_off.then(|| {
+        Finding::problem(
+            "firewall",
+            "IP forwarding is off: containers cannot reach other hosts or the internet directly",
+            "run `sysctl -w net.ipv4.ip_forward=1`, and correct the setting in /etc/sysctl.conf and /etc/sysctl.d",
+        )
+    })
 }
 
 fn judge(need: Need, version: Result<&str, &str>) -> Finding {
@@ -150,6 +167,18 @@ mod tests {
         assert_eq!(found.level, Level::Problem);
         assert!(found.remedy.ends_with("docker.io"), "{found:?}");
         assert!(snap(&["/var/lib/docker".into(), "/var/snapshots".into()]).is_none());
+    }
+
+    #[test]
+    fn a_bridge_must_forward() {
+        let dir = tempfile::tempdir().unwrap();
+        let setting = dir.path().join("forwarding");
+        let level = || forwarding(&setting).map(|finding| finding.level);
+        assert_eq!(level(), None);
+        for (value, expected) in [("1\n", None), ("0\n", Some(Level::Problem))] {
+            fs::write(&setting, value).unwrap();
+            assert_eq!(level(), expected);
+        }
     }
 
     #[test]
