@@ -156,7 +156,8 @@ RELEASES = $(sort $(shell grep -rhoE '"[0-9a-f]{8}"' integration-tests/tests/clu
 # Tests mostly wait, so more of them run at the same time than there are processors.
 LOOPBACK_THREADS = 3
 # Most of these threads wait: integration-tests/src/shared.rs decides how many tests use hosts at a time.
-HOST_THREADS = 30
+# There must be more threads than tests that call `alone`, or the others run one by one.
+HOST_THREADS = 64
 TOGETHER = $(MAKE) --no-print-directory --jobs --output-sync=target
 
 test: ## Fast and loopback tests, packets on the kernel path, and a tour of the features on hosts (needs root or sudo).
