@@ -36,7 +36,7 @@ const FRA_PRIORITY: u16 = 6;
 const FRA_PROTOCOL: u16 = 21;
 const FR_ACT_TO_TBL: u8 = 1;
 
-/// The same number for routes and rules. Their headers have room for tables below 256 only.
+/// `RTA_TABLE` and `FRA_TABLE`. The headers of routes and rules have room only for tables below 256.
 const ATTRIBUTE_TABLE: u16 = 15;
 /// Both headers have this length.
 const ROUTE_HEADER_LEN: usize = 12;
