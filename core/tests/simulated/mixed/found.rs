@@ -127,3 +127,16 @@ fn a_restored_cluster_learns_the_end_of_a_task_that_was_given_up_after_the_backu
          stop-daemon n1; restore-on-new-host",
     );
 }
+
+#[test]
+fn a_return_to_a_deployed_version_completes_although_that_version_fails_requests() {
+    for back in [
+        "stack-rollback",
+        "run 30s; stack-rollback",
+        "deploy app:1 web:does=errors",
+    ] {
+        check(&format!(
+            "cluster 3; file web route=/; deploy app:1 web:does=errors; run 12s; deploy app:2; {back}"
+        ));
+    }
+}

@@ -1,15 +1,43 @@
 //! Promises that a rolling update of a route judges a version by its answers.
 
-use swarmlet_core::model::{FailureAction, Service, Task, TaskState, UpdateState};
+use std::collections::BTreeSet;
+
+use swarmlet_core::model::{
+    DeploymentState, FailureAction, Service, Task, TaskId, TaskState, UpdateState,
+};
+use swarmlet_core::state::State;
 
 use super::{Breach, Sight, Watch};
 use crate::agent::Behaviour;
 
-pub(super) struct AnswersDecide;
+#[derive(Default)]
+pub(super) struct AnswersDecide {
+    /// Tasks that have failed requests outside an update. An update that returns to their version finds them running.
+    deployed: BTreeSet<TaskId>,
+}
+
+fn fails(task: &&Task) -> bool {
+    Behaviour::of(task) == Some(Behaviour::AnswersErrors)
+}
+
+/// A rollback has to succeed during an incident too, so its answers are not checked.
+fn is_rolled_back(state: &State, service: &Service) -> bool {
+    state.deployments().any(|deployment| {
+        deployment.state == DeploymentState::Running
+            && deployment.restores.is_some()
+            && deployment.spec_of(&service.spec.name).is_some()
+    })
+}
 
 impl Watch for AnswersDecide {
     fn look(&mut self, sight: &Sight<'_>, breaches: &mut Vec<Breach>) {
         let state_of = |service: &Service| service.update_status.as_ref().map(|s| s.state);
+        for service in sight.before.services() {
+            if matches!(state_of(service), None | Some(UpdateState::Completed)) {
+                let failing = sight.before.tasks_of(&service.id).filter(fails);
+                self.deployed.extend(failing.map(|task| task.id.clone()));
+            }
+        }
         let ending = sight.before.services().filter_map(|before| {
             let status = sight.state.service(&before.id)?.update_status.as_ref()?;
             let has_ended = state_of(before) == Some(UpdateState::Updating)
@@ -18,7 +46,6 @@ impl Watch for AnswersDecide {
         });
         for (service, status) in ending {
             let tasks = || sight.before.tasks_of(&service.id);
-            let fails = |task: &&Task| Behaviour::of(task) == Some(Behaviour::AnswersErrors);
             let (old, new): (Vec<&Task>, Vec<&Task>) =
                 (tasks().filter(fails)).partition(|task| service.is_outdated(task));
             let name = service.spec.name.clone();
@@ -27,6 +54,7 @@ impl Watch for AnswersDecide {
                 continue;
             }
             let is_checked = service.release().is_none()
+                && !is_rolled_back(sight.before, service)
                 && service.spec.update.failure_action() != FailureAction::Continue
                 && service
                     .spec
@@ -35,6 +63,7 @@ impl Watch for AnswersDecide {
                     .any(|port| port.options.reads_http());
             let has_served = |task: &&Task| {
                 task.status.state == TaskState::Running
+                    && !self.deployed.contains(&task.id)
                     && sight
                         .simulation
                         .served

@@ -35,7 +35,7 @@ trait Watch {
 
 fn watches() -> Vec<Box<dyn Watch>> {
     vec![
-        Box::new(answers::AnswersDecide),
+        Box::new(answers::AnswersDecide::default()),
         Box::new(answers::PeersAreAlike),
         Box::new(data::WritesToItsData),
         Box::new(data::HoldsStopTasks),
