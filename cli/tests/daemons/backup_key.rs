@@ -1,7 +1,7 @@
 //! `cluster backup-key --rotate`, and restores after it.
 
 use std::fs;
-use std::net::TcpListener;
+use std::net::{Ipv4Addr, TcpListener};
 
 use swarmlet_aws_fake::FakeAws;
 
@@ -22,10 +22,9 @@ fn restore(cluster: &Cluster, node: usize, place: &str, key: &str) -> Output {
     Output::of(command.env("SWARMLET_BACKUP_KEY", key))
 }
 
-/// Lets a node join as a new instance of the fake's group, and returns its id.
-fn launch(cluster: &Cluster, aws: &FakeAws, node: usize) -> String {
-    // The connections of all nodes come from the first address.
-    let id = aws.account().launch(Cluster::ip(0), 'a');
+/// Lets a node join as a new instance of the fake's group, with this private address. Returns its id.
+fn launch(cluster: &Cluster, aws: &FakeAws, node: usize, address: Ipv4Addr) -> String {
+    let id = aws.account().launch(address, 'a');
     let line = words("join --aws prod --restore-from s3://shop/prod --wait-timeout 20s");
     let mut command = cluster.command_of(PROGRAM.as_ref(), node, &line);
     for (name, _) in std::env::vars().filter(|(name, _)| name.starts_with("AWS_")) {
@@ -45,7 +44,7 @@ fn group() -> (Cluster, FakeAws, String) {
     let aws = FakeAws::start(TcpListener::bind("127.0.0.1:0").unwrap());
     aws.account().bucket("shop");
     let cluster = Cluster::new(2);
-    let id = launch(&cluster, &aws, 0);
+    let id = launch(&cluster, &aws, 0, Cluster::ip(0));
     (cluster, aws, id)
 }
 
@@ -128,7 +127,8 @@ fn a_key_is_used_only_once_the_user_and_the_parameter_have_it() {
     // A change of the managers makes the leader look at the parameters.
     aws.account().parameters.insert(PARAMETER.to_owned(), first);
     cluster.ok(0, &words("cluster update --managers 0"));
-    launch(&cluster, &aws, 1);
+    // The manager checks where the connection comes from, and those of all nodes come from the first address.
+    launch(&cluster, &aws, 1, Cluster::ip(0));
     cluster.ok(0, &words("node promote host2"));
     wait_until("the parameter is corrected", || {
         let is_newest = aws.account().parameters[PARAMETER] == newest.trim();
@@ -151,6 +151,6 @@ fn slow_a_group_restores_itself_with_more_keys_than_its_parameter_holds() {
     assert!(newest.len() > 4096 && !aws.account().advanced.contains(PARAMETER));
     destroy(&cluster, 0);
     aws.account().instance(&id).terminated = true;
-    launch(&cluster, &aws, 1);
+    launch(&cluster, &aws, 1, Cluster::ip(1));
     assert_eq!(key(&cluster, 1), newest);
 }
