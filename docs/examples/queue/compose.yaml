@@ -5,7 +5,7 @@ services:
     image: redis:7
     command: redis-server --appendonly yes --dir /data --protected-mode no
     volumes: ["data:/data"]
-    healthcheck: {test: redis-cli ping, interval: 2s}
+    healthcheck: {test: redis-cli -e ping, interval: 2s}
 
   worker:
     image: redis:7

@@ -35,7 +35,7 @@ impl ControlService {
                 .labels
                 .contains_key(swarmlet_core::model::NAMESPACE_LABEL)
             {
-                warnings.extend(swarmlet_core::backup_schedule::misplaced_marks(&spec));
+                warnings.extend(swarmlet_core::backup_schedule::mark_warnings(&spec));
             }
             let told = (
                 service.id.to_string(),

@@ -181,6 +181,51 @@ fn pair(container: &ContainerSpec, mount: &Mount) -> Option<&'static str> {
     (has_data && mount.options.volume.subpath.is_empty()).then_some(pair)
 }
 
+/// All warnings about the marks of a service.
+#[must_use]
+pub fn mark_warnings(spec: &ServiceSpec) -> Vec<String> {
+    let unchecked = unchecked_dumps(spec).map(|text| format!("{text}: {UNCHECKED_REMEDY}"));
+    misplaced_marks(spec).into_iter().chain(unchecked).collect()
+}
+
+pub(crate) const UNCHECKED_REMEDY: &str = "add the option -e, as in `redis-cli -e save`";
+
+/// A sentence for each mark whose commands succeed although Redis has refused them.
+pub(crate) fn unchecked_dumps(spec: &ServiceSpec) -> impl Iterator<Item = String> {
+    spec.backup_marks().filter_map(move |(volume, method)| {
+        let BackupMethod::Dump(dump) = method else {
+            return None;
+        };
+        let (command, effect) = if ignores_redis_errors(&dump.command) {
+            ("dump", "a backup may contain old data")
+        } else if dump.load.as_deref().is_some_and(ignores_redis_errors) {
+            ("load", "a restore may lose the loaded data")
+        } else {
+            return None;
+        };
+        Some(format!(
+            "the {command} command of volume {volume} in service {} ignores errors of Redis, so {effect}",
+            spec.name
+        ))
+    })
+}
+
+/// Without `-e`, the client exits with 0 after an error reply. A pipe into `grep` checks the reply, too.
+fn ignores_redis_errors(script: &str) -> bool {
+    let script = script.to_ascii_lowercase();
+    script
+        .split([';', '\n'])
+        .flat_map(|line| line.split("&&"))
+        .any(|command| {
+            let words = command.split([' ', '\t', '\'', '"', '>', '|', '(', ')', '/']);
+            let call = Vec::from_iter(
+                words.skip_while(|word| !["redis-cli", "valkey-cli"].contains(word)),
+            );
+            let has = |wanted: [&str; 2]| call.iter().any(|word| wanted.contains(word));
+            has(["save", "bgsave"]) && !has(["-e", "grep"])
+        })
+}
+
 /// A warning for each label that looks like a mark, but has no effect.
 #[must_use]
 pub fn misplaced_marks(spec: &ServiceSpec) -> Vec<String> {
@@ -355,5 +400,25 @@ mod tests {
         assert_eq!(count("swarmlet.no-backup.data", "swarmlet.backup.data"), 1);
         assert_eq!(count("swarmlet.no-backup.date", "x-backup"), 2);
         assert_eq!(count("swarmlet.backups.data", "other"), 1);
+    }
+
+    #[test]
+    fn a_redis_dump_must_fail_on_an_error_reply() {
+        for (dump, warns) in [
+            ("redis-cli save >&2 && cat /data/dump.rdb", true),
+            (
+                "sh -e -c '/bin/valkey-cli -a x SAVE'; test -e f && cat f",
+                true,
+            ),
+            ("redis-cli -e save >&2 && cat /data/dump.rdb", false),
+            ("redis-cli save | grep -q OK && cat /data/dump.rdb", false),
+            ("redis-cli --rdb -", false),
+        ] {
+            let mut cache = spec("cache", 1);
+            cache.task.containers[0].mounts = vec![volume("data")];
+            let mark = BackupMethod::Dump(Dump::new(dump, None)).to_string();
+            cache.labels.insert(format!("{BACKUP_LABEL}data"), mark);
+            assert_eq!(mark_warnings(&cache).len(), usize::from(warns), "{dump}");
+        }
     }
 }

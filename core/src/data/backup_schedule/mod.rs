@@ -47,7 +47,8 @@ use crate::model::{
 };
 use crate::state::State;
 pub use destination::{Mounts, Observation, last_backup};
-pub use marks::{dump_mark, is_skipped, mark_advice, misplaced_marks};
+pub(crate) use marks::{UNCHECKED_REMEDY, unchecked_dumps};
+pub use marks::{dump_mark, is_skipped, mark_advice, mark_warnings, misplaced_marks};
 
 /// The settings of a user who names only the destination: the days of one week.
 const DEFAULT_INTERVAL: Duration = Duration::from_secs(24 * 3600);

@@ -80,7 +80,7 @@ impl LoadSizes {
             let loaded = size(self.loaded.content());
             return Some(format!(
                 "the volume had {loaded} after the load, and {left} after the server had stopped. A server such as Redis \
-                 then overwrites the loaded files, unless the load command begins with `redis-cli config set save \"\" &&`"
+                 then overwrites the loaded files, unless the load command begins with `redis-cli -e config set save \"\" &&`"
             ));
         }
         if self.is_far_smaller() {

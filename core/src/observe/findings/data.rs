@@ -84,14 +84,19 @@ fn absent(
     vec![found.posted(kind, name, Some(now))]
 }
 
+pub(super) fn unchecked_dumps(service: &crate::model::Service) -> impl Iterator<Item = Finding> {
+    let texts = backup_schedule::unchecked_dumps(&service.spec);
+    texts.map(|text| Warning.of(BACKUPS, text, backup_schedule::UNCHECKED_REMEDY))
+}
+
 fn shrunk(volume: &Volume) -> Option<Finding> {
     let (name, backup) = (&volume.name, volume.last_backup.as_ref()?);
     let (before, bytes) = (backup.shrunk_from?, backup.bytes);
     let found = Warning.of(
         BACKUPS,
         format!("the last backup of volume {name} has shrunk from {before} to {bytes} bytes"),
-        "check the data and the dump command; if nothing is missing, delete the larger backup sets listed by \
-         `swarmlet cluster backups ls`",
+        &format!("check the data and the dump command; if nothing is missing, and no other volume needs them, delete the \
+         larger backup sets from before {} listed by `swarmlet cluster backups ls`", backup.at),
     );
     let found = found.posted("backup-shrunk", &format!("volume {name}"), Some(backup.at));
     Some(found.numbered(before))

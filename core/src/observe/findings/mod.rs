@@ -90,6 +90,7 @@ pub fn all(state: &State, now: Timestamp) -> Vec<Finding> {
         found.extend(requests::avoided(state, service));
         found.extend(ports::private(state, service));
         found.extend(inner_volumes::find(state, service));
+        found.extend(data::unchecked_dumps(service));
     }
     found.extend(data::find(state, now));
     found.extend(aws::find(state, now));
