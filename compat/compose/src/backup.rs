@@ -18,7 +18,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use swarmlet_core::backup_schedule::misplaced_marks;
+use swarmlet_core::backup_schedule::mark_warnings;
 use swarmlet_core::model::{BACKUP_LABEL, BackupMethod, Dump, LOAD_LABEL, MountKind};
 
 use crate::definitions::Kind;
@@ -86,6 +86,10 @@ pub(crate) fn read(mount: &Listed<'_>, draft: &Draft<'_>) -> Vec<Mark> {
     let mut added = draft.container.mounts.iter();
     let volume =
         added.rfind(|added| added.kind == MountKind::Volume && added.target == written.target);
+    // The mount has a warning about its empty name.
+    if volume.is_some_and(|volume| volume.source.is_empty()) {
+        return Vec::new();
+    }
     let definition = draft.project.definitions.get(Kind::Volume, &written.source);
     let definition = definition.filter(|_| written.kind() == MountKind::Volume);
     let mut marks = Vec::from_iter(
@@ -162,7 +166,7 @@ pub(crate) fn check(
 ) {
     let mut winners = BTreeMap::new();
     for (item, service) in items.iter().zip(services) {
-        for warning in misplaced_marks(&service.spec) {
+        for warning in mark_warnings(&service.spec) {
             item.warn(warning);
         }
         for (volume, method) in service.spec.backup_marks() {

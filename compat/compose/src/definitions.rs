@@ -78,6 +78,8 @@ pub(crate) struct Definition<'a> {
     pub(crate) name: String,
     /// Whether it exists outside the stack, so that the stack neither creates nor removes it.
     pub(crate) external: bool,
+    /// Whether `name` is an empty text, usually because a variable is not set.
+    pub(crate) has_empty_name: bool,
     pub(crate) labels: BTreeMap<String, String>,
     /// Volumes only.
     pub(crate) driver: VolumeDriver,
@@ -138,7 +140,12 @@ impl<'a> Definitions<'a> {
     pub(crate) fn find(&self, kind: Kind, key: &str, user: &Item<'_>) -> Option<&Definition<'a>> {
         let found = self.get(kind, key);
         if let Some(definition) = found {
-            definition.is_used.set(true);
+            let is_first_use = !definition.is_used.replace(true);
+            if is_first_use && definition.external && definition.has_empty_name {
+                definition.item.error(format!(
+                    "the name of external {kind} {key} is empty: specify a name or set its variable"
+                ));
+            }
         } else if !user.log.is_full() {
             let known = self.all.keys().filter(|(found, _)| *found == kind);
             let add = format!("add it under {}: at the top of the file", kind.key());
@@ -204,6 +211,7 @@ impl<'a> Definition<'a> {
             item,
             name,
             external: false,
+            has_empty_name: false,
             labels: [(NAMESPACE_LABEL.to_owned(), stack.to_owned())].into(),
             driver: VolumeDriver::default(),
             content: None,
@@ -216,7 +224,7 @@ impl<'a> Definition<'a> {
 
     fn read(kind: Kind, item: Item<'a>, stack: &str) -> Self {
         let mut found = Self::new(item.clone(), format!("{stack}_{}", item.name), stack);
-        let mut name = None;
+        let mut name: Option<String> = None;
         for field in item.entries() {
             match field.name {
                 "name" => name = field.text().map(str::to_owned),
@@ -242,6 +250,7 @@ impl<'a> Definition<'a> {
         if matches!(kind, Kind::Secret | Kind::Config) {
             found.read_aws(kind, &item);
         }
+        found.has_empty_name = name.take_if(|name| name.is_empty()).is_some();
         if found.external {
             found.name = name.unwrap_or_else(|| item.name.to_owned());
         } else {

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use swarmlet_core::model::{Mount, MountKind};
+use swarmlet_core::model::{Mount, MountKind, VolumeOptions};
 
 use crate::definitions::Kind;
 use crate::item::Item;
@@ -123,14 +123,10 @@ fn add(mount: &Listed<'_>, taken: &BTreeSet<String>, draft: &mut Draft<'_>) {
                      volumes: at the top of the file"
                 ));
             }
-            let Some(volume) = draft.project.definitions.find(Kind::Volume, &source, item) else {
+            let Some(name) = defined(mount, &mut options.volume, draft) else {
                 return;
             };
-            if !volume.external {
-                options.volume.driver = volume.driver.clone();
-                options.volume.labels.extend(volume.labels.clone());
-            }
-            volume.name.clone()
+            name
         }
         MountKind::Tmpfs => String::new(),
     };
@@ -141,6 +137,47 @@ fn add(mount: &Listed<'_>, taken: &BTreeSet<String>, draft: &mut Draft<'_>) {
         read_only,
         options,
     });
+}
+
+/// The name of a volume from the top of the file, whose options are added.
+fn defined(mount: &Listed<'_>, options: &mut VolumeOptions, draft: &Draft<'_>) -> Option<String> {
+    let (key, target) = (&mount.written.source, mount.written.target());
+    let definitions = &draft.project.definitions;
+    // Version 0.4.0 made an anonymous volume of an empty name. The default name would replace the task, without its data.
+    let kept = definitions
+        .get(Kind::Volume, key)
+        .filter(|volume| volume.has_empty_name && is_deployed_anonymous(target, draft));
+    let volume = kept.or_else(|| definitions.find(Kind::Volume, key, &mount.item))?;
+    if !volume.external {
+        options.driver = volume.driver.clone();
+        options.labels.extend(volume.labels.clone());
+    }
+    if kept.is_none() {
+        return Some(volume.name.clone());
+    }
+    mount.item.warn(format!(
+        "the name of volume {key} is empty, so the deployed service keeps {target} in an anonymous volume, which has no \
+         backup and ends with its task: give the volume a name; for the commands that save its data, run `swarmlet doctor`"
+    ));
+    Some(String::new())
+}
+
+fn is_deployed_anonymous(target: &str, draft: &Draft<'_>) -> bool {
+    let own = draft.project.service_name(draft.name);
+    // A check without a cluster reports only certain mistakes.
+    let Some(deployed) = draft.project.deployed else {
+        return true;
+    };
+    let specs = deployed.services.iter();
+    let containers = specs.flat_map(|spec| spec.container_names().zip(&spec.task.containers));
+    let mut mounts = containers
+        .filter(|(name, _)| *name == own)
+        .flat_map(|(_, container)| &container.mounts);
+    mounts.any(|mount| {
+        mount.kind == MountKind::Volume
+            && mount.source.is_empty()
+            && mount.target.trim_end_matches('/') == target
+    })
 }
 
 /// The name of a volume that has none in the file. The engine would delete an anonymous volume with each container that

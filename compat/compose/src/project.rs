@@ -100,6 +100,8 @@ pub(crate) struct Project<'a> {
     /// The names of the volumes that have none in the file.
     pub(crate) volumes: BTreeMap<Owner, String>,
     pub(crate) homes: Homes,
+    /// `None` while the files are only checked.
+    pub(crate) deployed: Option<&'a Deployed>,
     read: &'a ReadFile<'a>,
 }
 
@@ -332,6 +334,7 @@ fn load(reader: &Reader<'_>, deployed: Option<&Deployed>) -> Option<Stack> {
         written: BTreeSet::new(),
         volumes: BTreeMap::new(),
         homes: Homes::default(),
+        deployed,
         read,
     };
     let services = active_services(&document, &mut project, &profiles)?;

@@ -229,3 +229,22 @@ fn volumes_are_found_again_after_the_stack_was_removed() {
         Ok("s_data"),
     );
 }
+
+#[test]
+fn an_empty_name_is_the_default_unless_the_service_has_an_anonymous_volume() {
+    let (new, old) = (Deployed::default(), cluster(&[("a", "")], &[]));
+    let own = "volumes: {data: {name: '${N:-}', x-backup: true}}";
+    check(&new, &["a data:/d"], own, Ok("s_data"));
+    check(&old, &["a data:/d", "b data:/d"], own, Ok(" s_data"));
+    check(&old, &["a data:/d"], "volumes: {data: }", Ok("s_data"));
+    for external in ["{external: true, name: ''}", "{external: {name: ''}}"] {
+        let top = format!("volumes: {{data: {external}}}");
+        check(
+            &new,
+            &["a data:/d"],
+            &top,
+            Err("the name of external volume data is empty"),
+        );
+        check(&old, &["a data:/d"], &top, Ok(""));
+    }
+}
