@@ -86,7 +86,7 @@ pub(super) fn open(mut input: impl Read + Send + 'static, key: &Key) -> Result<O
     if !is_tar && !start.starts_with(b"age-encryption.org/") {
         return Err(failed(
             "this is neither a swarmlet backup nor a tar archive. Unpack a compressed archive first, as in \
-             `gunzip -c FILE | swarmlet volume restore --yes VOLUME -`",
+             `gunzip -c FILE | swarmlet volume restore VOLUME -`",
         ));
     }
     let whole = Cursor::new(start).chain(input);

@@ -250,7 +250,9 @@ fn disk_finding(subject: &'static str, space: &DiskSpace) -> Finding {
             "free up disk space: otherwise tasks cannot be saved, and managers refuse changes"
         }
         DiskUser::Mount => "free up disk space",
-        DiskUser::Engine => "free up disk space: `docker system prune` removes unused data",
+        DiskUser::Engine => {
+            "free up disk space: `docker image prune` and `docker builder prune` remove unused data"
+        }
     };
     if is_full(space) {
         Finding::problem(subject, found, remedy)

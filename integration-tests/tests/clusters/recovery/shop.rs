@@ -189,6 +189,10 @@ impl Shop {
             let Step::Type(mut command) = step else {
                 bail!("not a command: {step:?}")
             };
+            // A reader confirms in the terminal.
+            command.line = command
+                .line
+                .replace("volume restore ", "volume restore --yes ");
             if command.line.contains(SET_OF_MANUAL) {
                 let sets = json_lines(&self.ok("swarmlet cluster backups ls --format json")?)?;
                 let set = text(sets.last().context("no set")?, "Location");
