@@ -76,6 +76,13 @@ impl Alarms {
             .collect()
     }
 
+    #[cfg(test)]
+    pub(crate) fn mentions(&self, text: &str) -> bool {
+        self.lock()
+            .values()
+            .any(|raised| raised.reason.contains(text))
+    }
+
     fn lock(&self) -> MutexGuard<'_, BTreeMap<u64, Raised>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }

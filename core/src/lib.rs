@@ -51,8 +51,8 @@ mod testing;
 mod traffic;
 
 pub use data::{
-    backup_schedule, backup_sets, cleanup, data_warnings, evacuation, files, images, inner_volumes,
-    operations, restore, volumes,
+    anonymous_data, backup_schedule, backup_sets, cleanup, data_warnings, evacuation, files,
+    images, inner_volumes, operations, restore, untied_writers, volumes,
 };
 pub use nodes::{
     clock, diagnosis, disk_space, divergence, engine_restart, expulsion, hosts, leader, liveness,

@@ -37,6 +37,8 @@ pub enum Duty {
     FindManagers,
     /// Renewing the credentials of the IAM roles of tasks.
     Credentials,
+    /// Stopping a single writer before another node takes it over.
+    OneWriter,
     /// Starting a single writer on shared storage, which may need a manager.
     StartWriter,
 }
@@ -142,6 +144,11 @@ impl Duty {
                 "aws-credentials",
                 "cannot renew the credentials of a task's IAM role, so the task loses its access to AWS when they expire",
                 "check that the node reaches a manager, and that the managers can assume the role",
+            ],
+            Self::OneWriter => [
+                Impairment::ONE_WRITER,
+                "kept running a task after the cluster had abandoned it, so shared storage may have had two writers",
+                "check the task's data; the node stops the task, and this warning ends after 10 min",
             ],
             Self::StartWriter => [
                 "start-writer",

@@ -82,18 +82,19 @@ pub(super) fn carry(data: &Path, root: &Path, subpath: &str) -> io::Result<()> {
 
 /// Creates the directory `subpath` of `root`. While it is empty, it gets the owner, mode and entries of `of_image`, as an
 /// empty volume does. The directory itself stays, because a running container may have mounted it.
-pub(super) fn provide(of_image: &Path, root: &Path, subpath: &str) -> io::Result<()> {
+/// Returns whether it has other files than the image's. These stay as they are: they may be a database.
+pub(super) fn provide(of_image: &Path, root: &Path, subpath: &str) -> io::Result<bool> {
     let (parent, name) = open_parent(root, subpath)?;
     let own = subdirectory(&parent, name)?.ok_or_else(|| in_the_way(name))?;
     if has_files(&inside(&own)) {
-        return Ok(());
+        return Ok(has_other_files(&inside(&own), of_image));
     }
     let _alone = MOVING.lock().unwrap_or_else(PoisonError::into_inner);
     let model = fs::metadata(of_image)?;
     fchown(&own, Some(model.uid()), Some(model.gid()))?;
     own.set_permissions(model.permissions())?;
     if !has_files(of_image) || has_files(&inside(&own)) {
-        return Ok(());
+        return Ok(false);
     }
     clear_incoming(&parent)?;
     transfer(of_image, &parent, INCOMING)?;
@@ -102,7 +103,24 @@ pub(super) fn provide(of_image: &Path, root: &Path, subpath: &str) -> io::Result
     for entry in fs::read_dir(inside(&incoming))?.collect::<io::Result<Vec<_>>>()? {
         fs::rename(entry.path(), inside(&own).join(entry.file_name()))?;
     }
-    fs::remove_dir(path)
+    fs::remove_dir(path).map(|()| false)
+}
+
+/// The engine fills a new volume from the image, and keeps sizes and times. Such files are no news to a user.
+fn has_other_files(directory: &Path, of_image: &Path) -> bool {
+    let mut entries = fs::read_dir(directory).into_iter().flatten().flatten();
+    entries.any(|entry| {
+        let original = of_image.join(entry.file_name());
+        match (entry.metadata(), original.symlink_metadata()) {
+            (Ok(own), Ok(model)) if own.is_dir() && model.is_dir() => {
+                has_other_files(&entry.path(), &original)
+            }
+            (Ok(own), Ok(model)) => {
+                own.len() != model.len() || (own.is_file() && own.mtime() != model.mtime())
+            }
+            _ => true,
+        }
+    })
 }
 
 /// Opens the directory above `subpath`, and returns it with the last name.
@@ -208,11 +226,11 @@ mod tests {
         for (data, root, _kept) in cases() {
             fs::create_dir(root.join("db")).unwrap();
             let inode = root.join("db").metadata().unwrap().ino();
-            provide(&data, &root, "db").unwrap();
+            assert!(!provide(&data, &root, "db").unwrap());
             let found = root.join("db").metadata().unwrap();
             assert_eq!((found.ino(), found.mode() & 0o777), (inode, 0o750));
             fs::write(data.join("rows"), "0").unwrap();
-            provide(&data, &root, "db").unwrap();
+            assert!(provide(&data, &root, "db").unwrap());
             assert_eq!(text(root.join("db/rows")), "1000");
             assert_eq!(fs::read_dir(&root).unwrap().count(), 1);
         }

@@ -351,6 +351,8 @@ pub struct Container {
     pub state: ContainerState,
     /// The paths that its image declares with `VOLUME`, sorted.
     pub image_volumes: Vec<String>,
+    /// What the runtime has found at these paths.
+    pub volume_files: Option<swarmlet_core::model::VolumeFiles>,
     /// The last result of the runtime's own health check, if the check fails.
     pub failing: Option<String>,
     /// Grows each time the kernel kills one of its processes for lack of memory. Zero if no kill is known, and one if

@@ -249,6 +249,7 @@ fn container(task: &TaskId, ports: &[TaskPort], state: ContainerState) -> Contai
         state,
         failing: None,
         image_volumes: Vec::new(),
+        volume_files: None,
         last_memory_kill: 0,
     }
 }

@@ -32,6 +32,7 @@ mod publish;
 mod rebind;
 mod run_step;
 mod saving;
+mod second_writers;
 mod settle;
 mod task_state;
 
@@ -136,6 +137,7 @@ pub(crate) struct Worker {
     is_confirmed: bool,
     /// Raised while a single writer waits for a manager.
     held: Alarm,
+    second_writers: second_writers::SecondWriters,
     /// When to write the tasks to disk.
     save_at: Option<Instant>,
     /// The running write, if any.
@@ -220,6 +222,7 @@ impl Worker {
             complete: false,
             is_confirmed: false,
             held: Alarm::new(Duty::StartWriter),
+            second_writers: second_writers::SecondWriters::new(),
             save_at: None,
             saves: JoinSet::new(),
             unsaved: Alarm::new(Duty::Save),

@@ -23,6 +23,7 @@ impl Worker {
         let moment = Instant::now();
         self.attend_list(moment);
         self.attend_session(moment);
+        self.report_second_writers(moment);
         let ids: Vec<TaskId> = self.entries.keys().cloned().collect();
         for id in &ids {
             self.note(id, moment);

@@ -109,3 +109,23 @@ async fn a_leaving_node_stops_its_writers_first() {
     setup.handle.stop_writers().await;
     assert_eq!(setup.runtime.running(), ids(&[2]));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_writer_that_ran_after_its_replacement_is_reported_beyond_its_end() {
+    // Alarms belong to the process, so no other test has this task.
+    let (number, mut task) = (4711, writer(4711));
+    let id = task.id.to_string();
+    let is_reported = || crate::alarm::Alarms::of_process().mentions(&id);
+    let mut setup = worker(&FakeRuntime::new());
+    setup.assign(std::slice::from_ref(&task)).await;
+    setup.reaches(number, TaskState::Running).await;
+    assert!(!is_reported());
+    (task.desired, task.status.state) = (TaskState::Shutdown, TaskState::Orphaned);
+    task.status.at = now();
+    setup.assign(&[task]).await;
+    pause().await;
+    assert!(setup.runtime.running().is_empty());
+    assert!(is_reported());
+    tokio::time::sleep(Duration::from_secs(610)).await;
+    assert!(!is_reported());
+}

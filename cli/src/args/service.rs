@@ -187,6 +187,8 @@ pub(crate) struct ServiceInspectArgs {
 #[derive(Debug, Args)]
 pub(crate) struct ScaleArgs {
     #[command(flatten)]
+    pub(crate) data_loss: super::volume::DataLossFlag,
+    #[command(flatten)]
     pub(crate) plan: DryRunFlags,
     #[command(flatten)]
     pub(crate) wait: WaitFlags,
@@ -224,6 +226,8 @@ pub(crate) struct RebalanceArgs {
 /// `service restart`.
 #[derive(Debug, Args)]
 pub(crate) struct ServiceRestartArgs {
+    #[command(flatten)]
+    pub(crate) data_loss: super::volume::DataLossFlag,
     #[command(flatten)]
     pub(crate) plan: DryRunFlags,
     #[command(flatten)]

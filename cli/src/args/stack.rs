@@ -129,6 +129,8 @@ pub(crate) struct StackDeployArgs {
     pub(crate) prune: bool,
     #[command(flatten)]
     pub(crate) unguarded: UnguardedFlag,
+    #[command(flatten)]
+    pub(crate) data_loss: super::volume::DataLossFlag,
     /// Description for `stack history`, truncated to 500 bytes
     #[arg(short, long, value_name = "TEXT", help_heading = "History")]
     pub(crate) message: Option<String>,
@@ -220,6 +222,8 @@ pub(crate) struct StackPromoteArgs {
 /// `stack rollback`.
 #[derive(Debug, Args)]
 pub(crate) struct StackRollbackArgs {
+    #[command(flatten)]
+    pub(crate) data_loss: super::volume::DataLossFlag,
     /// Number of the deployment to roll back to
     ///
     /// The default is the last successful deployment. If that is the current one, the default is the successful

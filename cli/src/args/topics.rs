@@ -23,7 +23,7 @@ const TOPICS: [(Topic, &[&str]); 11] = [
     (Topic::Health, &["check-http", "check-tcp", "no-check", "health-cmd", "no-healthcheck"]),
     (Topic::Restarts, &[]),
     (Topic::Schedules, &[]),
-    (Topic::Updates, &["force", "rollback", "check-version"]),
+    (Topic::Updates, &["force", "rollback", "check-version", "allow-data-loss"]),
     (Topic::Engine, &[
         "cap", "cap-drop", "device", "dns", "dns-option", "dns-search", "gpus", "group", "host", "security-opt",
         "sysctl", "ulimit",

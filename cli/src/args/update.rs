@@ -34,6 +34,8 @@ pub(crate) struct ServiceUpdateArgs {
     /// Change the service only if it still has this version
     #[arg(long, value_name = "VERSION")]
     pub(crate) check_version: Option<u64>,
+    #[command(flatten)]
+    pub(crate) data_loss: super::volume::DataLossFlag,
     /// Set an environment variable; NAME alone uses this shell's value
     #[arg(long, value_name = "NAME=VALUE")]
     pub(crate) env_add: Vec<String>,
@@ -126,6 +128,8 @@ pub(crate) struct ServiceUpdateArgs {
 /// `service rollback`.
 #[derive(Debug, Args)]
 pub(crate) struct ServiceRollbackArgs {
+    #[command(flatten)]
+    pub(crate) data_loss: super::volume::DataLossFlag,
     #[command(flatten)]
     pub(crate) plan: DryRunFlags,
     /// Change the service only if it still has this version

@@ -70,3 +70,11 @@ pub(crate) struct VolumeRmArgs {
     #[arg(required = true, value_name = "VOLUME")]
     pub(crate) volumes: Vec<String>,
 }
+
+/// The flag of the commands that replace or remove tasks.
+#[derive(Debug, Clone, Copy, Args)]
+pub(crate) struct DataLossFlag {
+    /// Continue even if tasks lose the data in their anonymous volumes
+    #[arg(long, help_heading = "Data")]
+    pub(crate) allow_data_loss: bool,
+}

@@ -31,7 +31,10 @@ pub(super) async fn change_node(
             answer
         };
         match call(update).await {
-            Ok(_) => return Ok(()),
+            Ok(answer) => {
+                super::warn(&answer.warnings);
+                return Ok(());
+            }
             Err(_) if was_changed && attempt < ATTEMPTS => attempt += 1,
             Err(error) => return Err(error.into()),
         }

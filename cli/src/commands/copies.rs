@@ -109,6 +109,7 @@ pub(super) async fn choose(name: &str, node: &str, client: &Client) -> Result<()
     await_stopping(name, client).await?;
     let before = state(client).await?;
     let chosen = call(client.control().use_volume(request(name, node))).await?;
+    super::warn(&chosen.warnings);
     let node = before.nodes().find(|it| it.id.as_str() == chosen.node_id);
     if let Some(warning) = node.and_then(|it| volumes::outdated_choice(&before, name, &it.id)) {
         eprintln!("warning: {warning}");

@@ -57,6 +57,7 @@ struct Put {
     images: Option<v1::ImageQuery>,
     /// `None` if it does not exist yet.
     id: Option<ServiceId>,
+    allow_data_loss: bool,
 }
 
 /// Deploys a stack, and waits for the verdict.
@@ -188,7 +189,7 @@ impl<'a> Changes<'a> {
             if let Some(old) = old.filter(|_| args.resolve_image != ResolveImage::Always) {
                 images::keep_digests(&old.spec, built, &spec, &mut query);
             }
-            Put::new(spec, query, old)
+            Put::new(spec, query, old, args)
         });
         let services: Vec<Put> = services.collect();
         services.iter().try_for_each(Put::check_size)?;
@@ -240,13 +241,23 @@ impl<'a> Changes<'a> {
 }
 
 impl Put {
-    fn new(mut spec: ServiceSpec, images: Option<v1::ImageQuery>, old: Option<&Service>) -> Self {
+    fn new(
+        mut spec: ServiceSpec,
+        images: Option<v1::ImageQuery>,
+        old: Option<&Service>,
+        args: &StackDeployArgs,
+    ) -> Self {
         if let Some(old) = old {
             // Earlier `service update --force` commands do not count as a change of the file.
             spec.task.force_update = old.spec.task.force_update;
         }
         let id = old.map(|old| old.id.clone());
-        Self { spec, images, id }
+        Self {
+            spec,
+            images,
+            id,
+            allow_data_loss: args.data_loss.allow_data_loss,
+        }
     }
 
     /// A manager refuses a larger request unread, so it cannot name the service.
@@ -267,6 +278,7 @@ impl Put {
         Change::UpdateService(v1::UpdateServiceRequest {
             id: id.to_string(),
             change: Some(Asked::Spec((&self.spec).into())),
+            allow_data_loss: self.allow_data_loss,
             images: self.images.clone(),
             ..v1::UpdateServiceRequest::default()
         })

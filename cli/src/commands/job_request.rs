@@ -68,6 +68,7 @@ pub(super) async fn run(job: &Service, client: &Client) -> Result<ExitCode> {
         ..ServiceEdit::default()
     };
     let request = v1::UpdateServiceRequest {
+        allow_data_loss: false,
         id: job.id.to_string(),
         // No run may start in between: it would be taken for the requested one.
         expected: job.version.0,

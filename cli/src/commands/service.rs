@@ -5,6 +5,7 @@ use std::process::ExitCode;
 use anyhow::{Result, bail};
 use swarmlet_core::data_warnings::ONE_HOST_PREFIX;
 use swarmlet_core::model::Service;
+use swarmlet_core::untied_writers::UNTIED_PREFIX;
 use swarmlet_core::verdict::Aim;
 use swarmlet_docker_api::View;
 use swarmlet_proto::v1;
@@ -188,6 +189,7 @@ async fn scale(args: &ScaleArgs, client: &Client) -> Result<ExitCode> {
     let request = |name: &String, replicas| v1::UpdateServiceRequest {
         id: name.clone(),
         change: Some(Asked::Replicas(replicas)),
+        allow_data_loss: args.data_loss.allow_data_loss,
         ..v1::UpdateServiceRequest::default()
     };
     if args.plan.dry_run {
@@ -201,12 +203,9 @@ async fn scale(args: &ScaleArgs, client: &Client) -> Result<ExitCode> {
     for (name, replicas) in &args.services {
         match call(client.control().update_service(request(name, *replicas))).await {
             Ok(answer) => {
-                warn(&Vec::from_iter(
-                    answer
-                        .warnings
-                        .into_iter()
-                        .filter(|text| text.starts_with(ONE_HOST_PREFIX)),
-                ));
+                warn(&Vec::from_iter(answer.warnings.into_iter().filter(
+                    |text| text.starts_with(ONE_HOST_PREFIX) || text.starts_with(UNTIED_PREFIX),
+                )));
                 print(&format!("{name} scaled to {replicas}\n"))?;
                 scaled.push(Awaited::new(&answer.id, Aim::Tasks)?);
             }

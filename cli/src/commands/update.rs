@@ -31,6 +31,7 @@ pub(super) async fn update(args: &ServiceUpdateArgs, client: &Client) -> Result<
         let args = ServiceRollbackArgs {
             plan: args.flags.plan.clone(),
             check_version: args.check_version,
+            data_loss: args.data_loss,
             wait: args.flags.wait.clone(),
             service: service.clone(),
             project: args.project.clone(),
@@ -87,6 +88,7 @@ pub(super) async fn restart(args: &ServiceRestartArgs, client: &Client) -> Resul
         client.service(name).await?;
         requests.push(v1::UpdateServiceRequest {
             id: name.clone(),
+            allow_data_loss: args.data_loss.allow_data_loss,
             change: Some(Asked::Edit((&edit).into())),
             ..v1::UpdateServiceRequest::default()
         });
@@ -128,6 +130,7 @@ async fn request(
     Ok(v1::UpdateServiceRequest {
         id: service,
         expected: args.check_version.unwrap_or(0),
+        allow_data_loss: args.data_loss.allow_data_loss,
         change: Some(Asked::Edit((&edit).into())),
         // If no new image is given, the old one keeps its digest, even if its tag now points to
         // another image.
@@ -200,6 +203,7 @@ pub(super) async fn rollback(args: &ServiceRollbackArgs, client: &Client) -> Res
     let request = v1::RollbackServiceRequest {
         id: args.service.clone(),
         expected: args.check_version.unwrap_or(0),
+        allow_data_loss: args.data_loss.allow_data_loss,
     };
     if args.plan.dry_run {
         let change = Change::RollbackService(request);

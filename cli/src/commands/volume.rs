@@ -123,9 +123,9 @@ async fn give_up(name: &str, client: &Client) -> Result<()> {
     let request = v1::RemoveVolumeRequest {
         name: name.to_owned(),
     };
-    let holders = call(client.control().remove_volume(request))
-        .await?
-        .hostname;
+    let removed = call(client.control().remove_volume(request)).await?;
+    super::warn(&removed.warnings);
+    let holders = removed.hostname;
     eprintln!("The next task with volume {name} starts with an empty volume.");
     if let Some(backup) = backup {
         eprintln!("To get the data back, {backup}.");

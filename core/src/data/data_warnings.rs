@@ -4,11 +4,17 @@
 //! about them is therefore part of the verdict, and a plan has it only for an image that some task already runs.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use super::inner_volumes::InnerVolume;
 use crate::model::{
-    Mount, NAMESPACE_LABEL, ServiceMode, ServiceSpec, Task, UpdateConfig, UpdateOrder, printable,
+    ContainerSpec, Mount, NAMESPACE_LABEL, Service, ServiceMode, ServiceSpec, Task, Timestamp,
+    UpdateConfig, UpdateOrder, printable,
 };
+use crate::state::State;
+
+/// A client begins to wait for the verdict within this time after its change.
+const WAIT_BEGINS_WITHIN: Duration = Duration::from_secs(10);
 
 const PER_SLOT: &str = "-{{.Task.Slot}}";
 
@@ -29,7 +35,7 @@ pub fn two_writers(spec: &ServiceSpec) -> Option<String> {
     ))
 }
 
-/// The beginning of the text of [`one_host`]. `service scale` prints no other warning.
+/// The beginning of the text of [`one_host`], by which `service scale` selects it.
 pub const ONE_HOST_PREFIX: &str = "note: all replicas";
 
 /// Notes that all replicas run on the node of a local volume, unless they did so `before`.
@@ -99,8 +105,67 @@ pub fn unnamed_volumes<'a>(
     paths.into_iter().enumerate().map(warning).collect()
 }
 
+/// Warns about files that a new service, or a new mount, has found at the path of an image's `VOLUME`. Later tasks find the
+/// files of their predecessors. `since` is when the wait for the service began.
+pub(crate) fn found_files(state: &State, service: &Service, since: Timestamp) -> BTreeSet<String> {
+    let changed_at = service
+        .update_status
+        .as_ref()
+        .map_or(service.created_at, |update| update.started_at);
+    let mut warnings = BTreeSet::new();
+    if changed_at.after(WAIT_BEGINS_WITHIN) < since {
+        return warnings;
+    }
+    let has_run =
+        |task: &&Task| task.spec_version == service.spec_version && task.status.container.is_some();
+    let mut tasks = Vec::from_iter(state.tasks_of(&service.id).filter(has_run));
+    tasks.sort_by_key(|&task| (task.slot, &task.home, task.created_at));
+    tasks.dedup_by_key(|task| task.place());
+    for task in tasks {
+        for container in &task.spec.containers {
+            let paths = task
+                .volume_files(container)
+                .into_iter()
+                .flat_map(|files| &files.found_in_mount);
+            warnings.extend(paths.filter_map(|path| found_at(service, container, path)));
+        }
+    }
+    warnings
+}
+
+fn found_at(service: &Service, container: &ContainerSpec, path: &str) -> Option<String> {
+    let outer = InnerVolume::at(&container.mounts, path)?.outer;
+    let earlier = service
+        .previous_spec
+        .as_ref()
+        .and_then(|spec| spec.task.counterpart(container));
+    if earlier.is_some_and(|earlier| {
+        earlier
+            .mounts
+            .iter()
+            .any(|mount| mount.source == outer.source)
+    }) {
+        return None;
+    }
+    let name = container
+        .sidecar
+        .as_ref()
+        .map_or(&service.spec.name, |sidecar| &sidecar.name);
+    let path = printable(path);
+    let mask = if service.spec.labels.contains_key(NAMESPACE_LABEL) {
+        format!("add `- {path}` to its `volumes`")
+    } else {
+        format!("run `swarmlet service update --mount-add type=volume,target={path} {name}`")
+    };
+    Some(format!(
+        "service {name} uses the files that {} already has at its image's VOLUME {path}, not the image's files: if they \
+         are its data, do nothing; to mask them with an anonymous volume, as Docker does, {mask}",
+        printable(&outer.describe())
+    ))
+}
+
 /// The name of a new volume for the path at `index` among those without a mount.
-pub(super) fn proposed_volume(spec: &ServiceSpec, index: usize) -> String {
+fn proposed_volume(spec: &ServiceSpec, index: usize) -> String {
     // Replicas with one volume would all run on one node, and write to the same files.
     let slot = match spec.mode {
         ServiceMode::Replicated { replicas } if replicas > 1 => PER_SLOT,
@@ -119,7 +184,7 @@ fn suffix(spec: &ServiceSpec, index: usize) -> String {
 }
 
 /// What to add for the path at `index` among those without a mount.
-pub(super) fn addition(spec: &ServiceSpec, path: &str, index: usize) -> String {
+fn addition(spec: &ServiceSpec, path: &str, index: usize) -> String {
     let stack = spec.labels.get(NAMESPACE_LABEL);
     let short = stack.and_then(|stack| spec.name.strip_prefix(&format!("{stack}_")));
     let key = format!("{}-{}", short.unwrap_or(&spec.name), suffix(spec, index));
@@ -267,5 +332,46 @@ mod tests {
         assert_eq!(targets.map(mounted), [0, 0, 0, 1]);
         let other = unnamed(|spec| spec.task.containers[0].image = "other".to_owned());
         assert_eq!(other, [""; 0]);
+    }
+
+    #[test]
+    fn only_a_new_service_or_mount_warns_about_files_that_it_has_found() {
+        let (mut world, mut app) = (World::new(1), spec("app", 1));
+        app.task.containers[0].mounts = vec![volume("src")];
+        world.create(1, app.clone());
+        world.settle();
+        let task = world.members().remove(0);
+        let mut status = Box::new(crate::testing::observed(
+            &task,
+            crate::model::TaskState::Running,
+        ));
+        let files = status
+            .container
+            .get_or_insert_default()
+            .volume_files
+            .get_or_insert_default();
+        files.found_in_mount = vec!["/data/modules".to_owned()];
+        world.ok(crate::command::Command::ReportTask {
+            by: task.node,
+            id: task.id,
+            status,
+        });
+        let mut service = world.state.service(&task.service).unwrap().clone();
+        let warning = found_files(&world.state, &service, world.now)
+            .pop_first()
+            .unwrap();
+        assert!(
+            warning.ends_with("--mount-add type=volume,target=/data/modules app`"),
+            "{warning}"
+        );
+        let later = world.now.after(WAIT_BEGINS_WITHIN * 2);
+        assert!(found_files(&world.state, &service, later).is_empty());
+        for (previous, expected) in [(app, 0), (spec("app", 1), 1)] {
+            service.previous_spec = Some(previous.into());
+            assert_eq!(
+                found_files(&world.state, &service, world.now).len(),
+                expected
+            );
+        }
     }
 }

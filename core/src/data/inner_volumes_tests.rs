@@ -1,6 +1,9 @@
 use super::*;
+use crate::anonymous_data::{hinders_copy, hinders_move};
 use crate::command::Command;
-use crate::model::{ContainerStatus, NoticeKind, ServiceMode, TaskStatus, VolumeDriver};
+use crate::model::{
+    ContainerStatus, NodeState, NoticeKind, ServiceMode, ServiceSpec, TaskStatus, VolumeDriver,
+};
 use crate::operations::{plan_backup, plan_move, plan_restore};
 use crate::testing::{World, node, node_id, service_id, spec, volume};
 
@@ -150,7 +153,8 @@ fn a_node_of_the_last_release_keeps_its_task_and_gets_no_volume() {
     assert_eq!(
         change(&world, force).unwrap_err(),
         "task db.1 stores the data of its image's VOLUME /data/db in an anonymous volume on n1, not in volume data, \
-         and this change would lose it: upgrade swarmlet on n1 first, which replaces no task and keeps that data"
+         and this change would lose it: upgrade swarmlet on n1 first, which replaces no task and keeps that data; \
+         to discard the data instead, pass --allow-data-loss"
     );
     let scaled = |replicas| {
         change(&world, |spec| {
@@ -169,9 +173,9 @@ fn each_advice_ends_the_refusal() {
     let world = world(&[nfs()]);
     let error = change(&world, force).unwrap_err();
     for part in [
-        "constraint node.hostname==n1,",
-        "source=db-data2,target=/data/db",
-        "create db-data2))",
+        "constraint node.hostname==n1;",
+        "source=db-saved1,target=/data/db",
+        " db-saved1 -`",
     ] {
         assert!(error.contains(part), "{error}");
     }
@@ -184,7 +188,7 @@ fn each_advice_ends_the_refusal() {
         })
     };
     assert_eq!(["n1", "n2"].map(|host| pinned(host).is_ok()), [true, false]);
-    for mount in [volume("db-data2"), of_kind(MountKind::Tmpfs, "")] {
+    for mount in [volume("db-saved1"), of_kind(MountKind::Tmpfs, "")] {
         let add = |spec: &mut ServiceSpec| {
             spec.task.containers[0].mounts.push(at("/data/db", mount));
         };

@@ -1,5 +1,6 @@
 //! Volumes, backups, images and files: where they are, and how long they stay.
 
+pub mod anonymous_data;
 pub mod backup_schedule;
 pub mod backup_sets;
 pub mod cleanup;
@@ -10,4 +11,5 @@ pub mod images;
 pub mod inner_volumes;
 pub mod operations;
 pub mod restore;
+pub mod untied_writers;
 pub mod volumes;

@@ -77,6 +77,7 @@ mod update_order;
 mod validate;
 mod variable;
 mod volume;
+mod volume_files;
 mod volume_report;
 
 pub use act::Act;
@@ -177,6 +178,7 @@ pub use update::{Bounds, UpdateState, UpdateStatus};
 pub use validate::MAX_SPEC_BYTES;
 pub use variable::{VariablePart, escape_braces, secrets_in, variable};
 pub use volume::Volume;
+pub use volume_files::VolumeFiles;
 pub use volume_report::{
     NodeVolumes, ReportedVolume, VolumeCopy, VolumeList, VolumeRemoval, VolumeReport, VolumeStamp,
 };

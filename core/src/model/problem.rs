@@ -113,6 +113,8 @@ impl Impairment {
     pub const NETWORK: &str = "network";
     /// The duty of a node that cannot use the kernel path.
     pub const KERNEL_PATH: &str = "kernel-path";
+    /// The duty of a node that has run a single writer after the managers had given it up.
+    pub const ONE_WRITER: &str = "one-writer";
 
     /// The duty of a node whose firewall keeps the clients of the kernel path from the proxy.
     pub const FALL_BACK: &str = "fall-back";
@@ -313,7 +315,7 @@ impl ProblemKind {
             Self::Disk {
                 user: DiskUser::Engine,
                 ..
-            } => "free up disk space (`docker system prune` removes unused data): otherwise \
+            } => "free up disk space (`docker image prune` and `docker builder prune` remove unused data): otherwise \
                  containers do not start"
                 .to_owned(),
             Self::Disk {
@@ -468,7 +470,7 @@ mod tests {
                 total_bytes: 20 << 30,
             },
             "the disk with /var/lib/docker on host2 (10.0.0.2) is full: 12MiB of 20.0GiB are free, \
-             so new tasks avoid this node; free up disk space (`docker system prune` removes unused data): otherwise containers \
+             so new tasks avoid this node; free up disk space (`docker image prune` and `docker builder prune` remove unused data): otherwise containers \
              do not start",
         );
     }

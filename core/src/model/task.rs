@@ -349,6 +349,9 @@ pub struct ContainerStatus {
     /// The paths that its image declares with `VOLUME`, sorted.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub image_volumes: Vec<String>,
+    /// What the node has found in the image's `VOLUME`s; `None` if nothing needs attention.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub volume_files: Option<super::VolumeFiles>,
     /// Whether its published TCP ports answer: see [`Task::reach`].
     #[serde(skip_serializing_if = "Option::is_none")]
     pub probed: Option<Probed>,
@@ -392,6 +395,9 @@ pub struct SidecarStatus {
     /// Whether its image declares a `VOLUME`.
     #[serde(skip)]
     pub has_image_volumes: bool,
+    /// What the node has found in the image's `VOLUME`s; `None` if nothing needs attention.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub volume_files: Option<super::VolumeFiles>,
 }
 
 /// A port of a running task, with the address at which other nodes reach it.

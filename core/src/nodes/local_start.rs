@@ -12,9 +12,9 @@
 //!
 //! An agent keeps the second kind in memory, so a boot loses it.
 
-use crate::model::{Constraint, ConstraintOp, Node, Task};
+use crate::model::{Constraint, ConstraintOp, Node, Task, TaskState, Timestamp};
 use crate::rules::constraint::holds;
-use crate::scheduler::is_single_writer;
+use crate::scheduler::{is_replaced_writer, is_single_writer};
 use crate::state::State;
 
 /// Why a container would start.
@@ -117,10 +117,28 @@ pub fn is_movable_writer(task: &Task) -> bool {
     task.spec.writes_shared_data() && !task.may_start_alone.unwrap_or_else(is_tied)
 }
 
+/// Whether a single writer that its node last saw running at `last_run` had been given up by then.
+#[must_use]
+pub fn was_second_writer(task: &Task, last_run: Timestamp) -> bool {
+    task.status.state == TaskState::Orphaned
+        && is_movable_writer(task)
+        && last_run >= task.status.at
+}
+
 /// The managers' answer for a task that writes to shared storage: its service allows several writers, or it is tied to its
-/// node. A host may get its role, its zone and the labels of its engine without a user, so these tie no task.
+/// node. A successor on another node shows that a user has removed the tie.
 #[must_use]
 pub fn may_start_alone(state: &State, task: &Task) -> Option<bool> {
+    let is_tying = |name: &String| !state.volume(name).is_some_and(|volume| volume.is_per_node);
+    let is_tied = || is_constrained_to_node(state, task) || task.volumes().iter().any(is_tying);
+    task.spec
+        .writes_shared_data()
+        .then(|| !is_single_writer(state, task) || (is_tied() && !is_replaced_writer(state, task)))
+}
+
+/// Whether constraints allow only one node. A host may get its role, its zone and the labels of its engine without a user,
+/// so these tie no task.
+pub(crate) fn is_constrained_to_node(state: &State, task: &Task) -> bool {
     let is_own_label = |constraint: &Constraint| {
         let label = constraint.key.strip_prefix("node.labels.");
         let mut others = state
@@ -128,13 +146,7 @@ pub fn may_start_alone(state: &State, task: &Task) -> Option<bool> {
             .filter(|node| Some(&node.id) != task.node.as_ref());
         label.is_some_and(|name| name != Node::ZONE) && !others.any(|node| holds(constraint, node))
     };
-    let is_tying = |name: &String| !state.volume(name).is_some_and(|volume| volume.is_per_node);
-    task.spec.writes_shared_data().then(|| {
-        !is_single_writer(state, task)
-            || names_node(task)
-            || task.volumes().iter().any(is_tying)
-            || equalities(task).any(is_own_label)
-    })
+    names_node(task) || equalities(task).any(is_own_label)
 }
 
 fn names_node(task: &Task) -> bool {

@@ -220,6 +220,7 @@ pub const FEATURES: &[Feature] = &[
     },
     FACTS,
     SIDECAR_VOLUMES,
+    VOLUME_FILES,
     PORT_HISTORY,
     Feature {
         name: "a backup, restore or move of a volume",
@@ -363,6 +364,22 @@ const FACTS: Feature = Feature {
     },
 };
 
+/// Left out under an earlier schema, like [`FACTS`].
+const VOLUME_FILES: Feature = Feature {
+    name: "reports of the files in the volumes of images",
+    schema: 5,
+    is_used: |asked| match asked {
+        Asked::Command(Command::ReportTask { status, .. }) => status.container.iter().any(|main| {
+            main.volume_files.is_some()
+                || main
+                    .sidecars
+                    .iter()
+                    .any(|sidecar| sidecar.volume_files.is_some())
+        }),
+        _ => false,
+    },
+};
+
 /// It is left out in the same way.
 const SIDECAR_VOLUMES: Feature = Feature {
     name: "reports of the volumes of sidecars",
@@ -408,6 +425,14 @@ pub fn without_early_facts(state: &State, status: &TaskStatus) -> TaskStatus {
         container.probed = None;
         container.memory_kill = None;
         container.image_volumes.clear();
+    }
+    if let Some(main) = &mut status.container
+        && !crate::rules::is_in_force(state, VOLUME_FILES.schema)
+    {
+        main.volume_files = None;
+        main.sidecars
+            .iter_mut()
+            .for_each(|sidecar| sidecar.volume_files = None);
     }
     if !crate::rules::is_in_force(state, SIDECAR_VOLUMES.schema) {
         let sidecars = status.container.iter_mut().flat_map(|it| &mut it.sidecars);

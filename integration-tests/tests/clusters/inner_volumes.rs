@@ -13,6 +13,8 @@ rows() { s exec "$1" /bin/busybox cat /data/db/rows | xargs; }
 add() { s exec "$1" /bin/busybox sh -c "echo $2 >>/data/db/rows; : >/data/db/$2; echo $2 >>/data/db/deep/log"; }
 has() { found=$(rows "$1"); [ "$found" = "$2" ] || { echo "$1 has '$found' instead of '$2'"; exit 1; }; }
 refused() { text=$1; shift; ! "$@" >said 2>&1 && grep -q "$text" said || { echo "not refused: $*"; cat said; exit 1; }; }
+follow() { sed -n 's/^    docker /docker /p; /^    swarmlet /s/swarmlet /s /gp' said >advice; cat advice; . ./advice; }
+noticed() { for _ in $(seq 60); do s doctor 2>&1 | grep -q "task $1 stores the data" && return; sleep 0.5; done; exit 1; }
 create() { name=$1; shift; s service create -q --name "$name" --stop-signal KILL --update-monitor 0s --restart-delay 0s "$@"; }
 "#;
 
@@ -73,6 +75,9 @@ fn a_volume_of_the_image_is_part_of_the_mount_above_it() {
         r#"here=--constraint=node.hostname==host1; rm -rf path; mkdir path
         create path $here --mount type=bind,source=$PWD/path,target=/data $store
         add path one; s service update -q --force path; has path 'image one'; [ -f path/db/one ]
+        create found $here --mount type=bind,source=$PWD/path,target=/data $store >said 2>&1; has found 'image one'
+        grep 'mount-add type=volume,target=/data/db found' said; s service update -q --force found 2>said; ! grep VOLUME said || exit 1
+        s service update -q --mount-add type=volume,target=/data/db found; has found image; s service rm found
         s service scale path=0; while [ -n "$(docker ps -q -f name=path)" ]; do sleep 0.2; done
         mv path/db path/real; ln -s real path/db; refused 'with a link' s service scale path=1; s service rm path
         create chosen $here --mount source=other,target=/data --mount type=volume,target=/data/db $store
@@ -98,7 +103,7 @@ fn data_that_cannot_be_in_its_mount_stays_on_its_node() {
         host,
         r#"has db 'image one'
         refused 'task db.1 stores the data' s service update --constraint-rm node.hostname==host1 db
-        grep -o '`[^`]*`' said | tr -d '`' | sed 's/^swarmlet /s /' >advice; cat advice; . ./advice; has db 'image one'
+        follow; has db 'image one'
         s service update -q --constraint-rm node.hostname==host1 db; add db two; has db 'image one two'"#,
     );
 }
@@ -177,4 +182,74 @@ fn the_data_of_tasks_of_the_last_release_is_carried_over() {
     );
     let outdated = "cd $(docker info -f '{{.DockerRootDir}}')/volumes; cat ????????????*/_data/rows | sort | xargs";
     assert_eq!(on(second, outdated), "image image one\n");
+}
+
+#[test]
+fn data_above_an_empty_mount_is_saved_or_discarded_on_request() {
+    let cluster = Cluster::start(1).unwrap();
+    let host = &cluster.hosts[0];
+    on(host, IMAGE);
+    on(
+        host,
+        r#"for name in db cache; do
+            create $name --constraint node.hostname==host1 --mount source=$name,target=/data/unused $later
+        done
+        s service update -q --force db; add db one; add cache one; noticed db.1; noticed cache.1
+        refused 'is empty' s volume backup db backup; refused 'is empty' s service rollback db
+        refused 'is empty' s service scale db=0; refused 'is empty' s service restart --dry-run db
+        refused 'is empty' s service update --mount-rm /data/unused --mount-add source=db,target=/data db
+        cat said; follow; has db 'image one'; add db two
+        ( set +e; . ./advice ) || true; s service update -q --force db; has db 'image one two'
+        s service update -q --force --allow-data-loss cache; has cache image"#,
+    );
+}
+
+/// Version 0.4.0, the last one that made an anonymous volume of an empty name.
+const WITH_EMPTY_NAMES: &str = "5e13478f";
+
+/// Writes a stack. Its arguments are the volumes of `db` and of its sidecar, and the content of a config.
+const EMPTY_NAMES: &str = r#"
+write() { cat >names.yaml <<END
+services:
+  db: {image: $later, stop_signal: KILL, volumes: ["$1:/data/db"], configs: [site], deploy: {update_config: {monitor: 0s}}}
+  side: {image: $later, stop_signal: KILL, volumes: ["$2:/data/db"], network_mode: "service:db"}
+configs: {site: {content: $3}}
+volumes: {own: {name: ""}, other: {name: "", external: true}, named: {}, db-saved1: {}, side-saved1: {}}
+END
+}
+deploy() { s stack deploy -c names.yaml "$@" shop; }
+"#;
+
+#[test]
+fn a_volume_that_had_an_empty_name_keeps_its_task_until_it_is_saved() {
+    let (old, new) = (
+        release(WITH_EMPTY_NAMES).unwrap(),
+        swarmlet_binary().unwrap(),
+    );
+    let cluster = Cluster::without_swarm().unwrap();
+    let host = &cluster.hosts[0];
+    run(
+        host,
+        &old,
+        &format!("init --advertise-addr {}", host.address()),
+    )
+    .unwrap();
+    on(host, IMAGE);
+    let directory = on(host, &format!("{EMPTY_NAMES}write own other one; pwd"));
+    run(
+        host,
+        &old,
+        &format!("stack deploy -c {}/names.yaml shop", directory.trim()),
+    )
+    .unwrap();
+    switch(&cluster, host, &new).unwrap();
+    let steps = r#"noticed shop_db.1; add shop_db one; add shop_side two
+        deploy 2>said; cat said; grep -q 'name of volume own is empty' said; has shop_db 'image one'
+        lost='would lose it'; refused "$lost" s service update --force shop_db
+        write own other two; refused "$lost" deploy --dry-run; refused "$lost" deploy
+        write named named one; refused "$lost" deploy
+        write db-saved1 side-saved1 two; refused "$lost" deploy; cat said; follow; deploy
+        add shop_db three; s service update -q --force shop_db
+        has shop_db 'image one three'; has shop_side 'image two'; rm names.yaml"#;
+    on(host, &format!("{EMPTY_NAMES}{steps}"));
 }

@@ -3,7 +3,7 @@
 use swarmlet_core::command::Command;
 use swarmlet_core::model::{Version, VolumeCopy};
 use swarmlet_core::state::State;
-use swarmlet_core::volumes;
+use swarmlet_core::{untied_writers, volumes};
 use swarmlet_proto::v1;
 use tonic::Status;
 
@@ -28,8 +28,18 @@ impl ControlService {
         {
             super::volumes::check_fenced(&state, &copy.name)?;
         }
+        if let Command::RemoveVolumeCopy(copy) = &command
+            && let Some(refusal) = volumes::hinders_removal(&state, &copy.name, &copy.node)
+        {
+            return Err(Status::failed_precondition(refusal));
+        }
         let Version(version) = self.propose(command).await?;
-        Ok(v1::VolumeCopyResponse { version, node_id })
+        let warnings = untied_writers::between(&state, &self.raft.state());
+        Ok(v1::VolumeCopyResponse {
+            version,
+            node_id,
+            warnings,
+        })
     }
 
     /// Checks that external volumes exist. Then records their nodes, so that a volume which disappears before the

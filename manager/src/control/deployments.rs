@@ -7,7 +7,6 @@ use tonic::{Code, Status};
 
 use swarmlet_core::apply::Rejection;
 use swarmlet_core::command::Command;
-use swarmlet_core::data_warnings;
 use swarmlet_core::deployment::{self, NoRollback};
 use swarmlet_core::model::{
     Deployment, DeploymentId, FileId, FileKind, FileSpec, NewDeployment, Provenance, StackChange,
@@ -17,6 +16,7 @@ use swarmlet_core::plan::{Change, stack_change};
 use swarmlet_core::random::Random;
 use swarmlet_core::schema;
 use swarmlet_core::state::State;
+use swarmlet_core::{data_warnings, untied_writers};
 use swarmlet_proto::rpc::USER_KEY;
 use swarmlet_proto::server_certificate::check_port_secret;
 use swarmlet_proto::v1;
@@ -48,9 +48,20 @@ impl ControlService {
         if state.deployment(&id).is_some() {
             return Ok(warnings);
         }
+        let staged = state
+            .staged(&id)
+            .into_iter()
+            .flat_map(|staged| &staged.changes);
+        let mut new_files = Vec::from_iter(staged.filter_map(|change| new_file(&state, change)));
         for change in request.changes {
             let change = required(change.change, "change")?;
-            changes.push(self.read_change(&state, change, &mut warnings).await?);
+            let keeps_data = plan::keeps_data(&change);
+            let change = self.read_change(&state, change, &mut warnings).await?;
+            new_files.extend(new_file(&state, &change));
+            if keeps_data && let StackChange::PutService { spec, .. } = &change {
+                super::specs::keep_data(&state, spec, &new_files)?;
+            }
+            changes.push(change);
         }
         self.check_services(&state, &id, &request.stack, &changes)?;
         match request.start {
@@ -75,12 +86,12 @@ impl ControlService {
     ) -> Result<Vec<String>, Status> {
         let (id, start) = (
             deployment_id(&request.id)?,
-            required(request.start, "start")?,
+            required(request.start.clone(), "start")?,
         );
-        let new = new_deployment(id, request.stack, 0, start, self.raft.now());
+        let new = new_deployment(id, request.stack.clone(), 0, start, self.raft.now());
         let mut warnings = Vec::new();
         self.start(&new, |state, random| {
-            let rollback = Rollback::of(state, &new.stack, request.to, random)?;
+            let rollback = Rollback::of(state, &request, random)?;
             warnings = rollback.warnings;
             Ok((Some(rollback.to), rollback.parts))
         })
@@ -93,14 +104,14 @@ impl ControlService {
         &self,
         request: v1::RollbackStackRequest,
     ) -> Result<v1::PlanResponse, Status> {
-        let (state, stack) = (self.current().await?, request.stack);
+        let (state, stack) = (self.current().await?, request.stack.clone());
         available(&state)?;
         let mut random = Random::new(random::seed().map_err(status::of_randomness)?);
         let Rollback {
             to,
             parts,
             warnings,
-        } = Rollback::of(&state, &stack, request.to, &mut random)?;
+        } = Rollback::of(&state, &request, &mut random)?;
         let changes = vec![Change::StackRollback { stack, to, parts }];
         Ok(v1::PlanResponse {
             warnings,
@@ -232,6 +243,17 @@ impl ControlService {
     }
 }
 
+/// The name of the secret or config to which a change gives another content.
+fn new_file(state: &State, change: &StackChange) -> Option<String> {
+    let StackChange::PutFile { kind, spec, .. } = change else {
+        return None;
+    };
+    let current = state.file_named(*kind, &spec.name);
+    current
+        .is_none_or(|file| !file.spec.has_content_of(spec))
+        .then(|| spec.name.clone())
+}
+
 /// What a rollback and its dry run have in common.
 struct Rollback {
     to: u32,
@@ -242,19 +264,19 @@ struct Rollback {
 impl Rollback {
     fn of(
         state: &State,
-        stack: &str,
-        to: Option<u32>,
+        request: &v1::RollbackStackRequest,
         random: &mut Random,
     ) -> Result<Self, Status> {
-        let target = deployment::target(state, stack, to).map_err(of_rollback)?;
+        let target = deployment::target(state, &request.stack, request.to).map_err(of_rollback)?;
         let (to, parts) = (target.number, deployment::rollback(state, target, random));
         let lost = deployment::rollback_warnings(state, &parts).into_iter();
         let mut warnings: Vec<String> = lost.map(|text| format!("warning: {text}")).collect();
         for part in &parts {
             if let StackChange::PutService { spec, .. } = part {
-                if let Some(service) = state.service_named(&spec.name) {
-                    super::specs::keep_data(state, service, Some(spec))?;
+                if !request.allow_data_loss {
+                    super::specs::keep_data(state, spec, &[])?;
                 }
+                warnings.extend(untied_writers::of_spec(state, spec));
                 warnings.extend(data_warnings::two_writers(spec));
                 warnings.extend(ports::warnings(state, spec));
             }

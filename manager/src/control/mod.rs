@@ -42,6 +42,7 @@ use swarmlet_core::model::{NetworkId, NodeSpec, Role, Service, ServiceId, Task, 
 use swarmlet_core::rebalance;
 use swarmlet_core::schema::{self, Asked, Feature};
 use swarmlet_core::state::State;
+use swarmlet_core::untied_writers;
 use swarmlet_proto::v1;
 use swarmlet_proto::v1::control_server::Control;
 
@@ -161,7 +162,8 @@ impl Control for ControlService {
             spec,
         };
         let version = self.propose(command).await?.0;
-        Ok(Response::new(v1::UpdateNodeResponse { version }))
+        let warnings = untied_writers::between(&state, &self.raft.state());
+        Ok(Response::new(v1::UpdateNodeResponse { version, warnings }))
     }
 
     async fn remove_node(
@@ -221,8 +223,8 @@ impl Control for ControlService {
                 message: "manually requested rollback".to_owned(),
             };
             let previous = service.previous_spec.as_deref();
-            specs::keep_data(state, service, previous)?;
-            let mut warnings = ports::access_warnings(state, previous);
+            let mut warnings = specs::check_rollback(state, service, &request)?;
+            warnings.extend(ports::access_warnings(state, previous));
             warnings.extend(ports::opened_routes(state, previous));
             Ok((Some(command), (service.id.to_string(), warnings)))
         };
@@ -240,6 +242,7 @@ impl Control for ControlService {
     ) -> Answer<v1::RebalanceServiceResponse> {
         let make = |state: &State| {
             let service = resolve::service(state, &request.get_ref().id)?;
+            specs::check_rebalance(state, service)?;
             let (command, moves) = rebalance::start(state, &service.id).unzip();
             let name = service.spec.name.clone();
             Ok((command, (service.id.to_string(), name, moves.unwrap_or(0))))
@@ -447,6 +450,7 @@ impl Control for ControlService {
         Ok(Response::new(v1::RemoveVolumeResponse {
             version,
             hostname,
+            warnings: untied_writers::between(&state, &self.raft.state()),
         }))
     }
 

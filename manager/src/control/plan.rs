@@ -45,6 +45,7 @@ pub(super) async fn changes(
         if let Request::CreateFile(file) = &change {
             new_files.extend(file.spec.as_ref().map(|spec| spec.name.clone()));
         }
+        let keeps_data = keeps_data(&change);
         let change = one(state, control, change, &mut warnings).await?;
         if let Change::CreateService(spec) | Change::UpdateService { spec, .. } = &change {
             ports::check_secrets(state, spec, &new_files, control.raft.now())?;
@@ -53,6 +54,9 @@ pub(super) async fn changes(
             warnings.extend(unnamed.iter().map(|warning| format!("{warning}\n")));
         }
         if let Change::UpdateService { spec, .. } = &change {
+            if keeps_data {
+                specs::keep_data(state, spec, &new_files)?;
+            }
             warnings.extend(ports::access_warnings(state, &**spec));
             if request.stack.is_none() {
                 warnings.extend(ports::opened_routes(state, Some(spec)));
@@ -71,6 +75,11 @@ pub(super) async fn changes(
         }];
     }
     Ok((changes, warnings))
+}
+
+/// Whether a request updates a service, and must not discard the data of anonymous volumes.
+pub(super) fn keeps_data(request: &Request) -> bool {
+    matches!(request, Request::UpdateService(update) if !update.allow_data_loss)
 }
 
 /// Prepares a change for a deployment, which also runs failed tasks again.
@@ -127,7 +136,7 @@ pub(super) async fn one(
         }
         Request::RollbackService(request) => {
             let service = resolve::service(state, &request.id)?;
-            specs::keep_data(state, service, service.previous_spec.as_deref())?;
+            warnings.extend(specs::check_rollback(state, service, &request)?);
             warnings.extend(ports::access_warnings(
                 state,
                 service.previous_spec.as_deref(),
@@ -142,7 +151,9 @@ pub(super) async fn one(
             }
         }
         Request::RebalanceService(request) => {
-            Change::Rebalance(resolve::service(state, &request.id)?.id.clone())
+            let service = resolve::service(state, &request.id)?;
+            specs::check_rebalance(state, service)?;
+            Change::Rebalance(service.id.clone())
         }
         Request::UpdateNode(request) => {
             let node = resolve::node(state, &request.id)?;

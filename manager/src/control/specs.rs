@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use swarmlet_core::defaults;
-use swarmlet_core::inner_volumes;
 use swarmlet_core::model::{Service, ServiceSpec};
 use swarmlet_core::private_ports;
 use swarmlet_core::state::State;
+use swarmlet_core::{anonymous_data, untied_writers};
 use swarmlet_core::{aws_roles, data_warnings, hosts, release, secret_variables};
 use swarmlet_proto::v1;
 use swarmlet_proto::v1::update_service_request::Change;
@@ -86,19 +86,50 @@ impl ControlService {
         images.set(&mut spec);
         private_ports::replace_tasks(state, service, &mut spec);
         defaults::choose(state, Some(service), &mut spec);
-        keep_data(state, service, Some(&spec))?;
+        if !request.allow_data_loss {
+            keep_data(state, &spec, &[])?;
+        }
         Ok((service, spec))
     }
 }
 
-/// Refuses a change or a rollback to `spec` that would lose the data of an image's `VOLUME`.
+/// Refuses a change or a rollback to `spec` that would lose the data of an anonymous volume. `new_files` are the secrets and
+/// configs that change with it.
 pub(super) fn keep_data(
     state: &State,
-    service: &Service,
-    spec: Option<&ServiceSpec>,
+    spec: &ServiceSpec,
+    new_files: &[String],
 ) -> Result<(), Status> {
-    let admitted = spec.map_or(Ok(()), |spec| inner_volumes::admit(state, service, spec));
+    let Some(service) = state
+        .service_named(&spec.name)
+        .filter(|service| !service.removing)
+    else {
+        return Ok(());
+    };
+    let admitted = anonymous_data::admit_with_files(state, service, spec, new_files);
     admitted.map_err(|error| Status::failed_precondition(error.to_string()))
+}
+
+/// Checks what the rollback of a service does to its data, and returns the warnings.
+pub(super) fn check_rollback(
+    state: &State,
+    service: &Service,
+    request: &v1::RollbackServiceRequest,
+) -> Result<Vec<String>, Status> {
+    let Some(previous) = &service.previous_spec else {
+        return Ok(Vec::new());
+    };
+    if !request.allow_data_loss {
+        keep_data(state, previous, &[])?;
+    }
+    Ok(untied_writers::of_spec(state, previous))
+}
+
+/// Refuses to move tasks away from the data of their anonymous volumes.
+pub(super) fn check_rebalance(state: &State, service: &Service) -> Result<(), Status> {
+    let refusal = anonymous_data::hinders_rebalance(state, service);
+    let refusal = refusal.filter(|_| swarmlet_core::rebalance::start(state, &service.id).is_some());
+    refusal.map_or(Ok(()), |text| Err(Status::failed_precondition(text)))
 }
 
 /// What a user should know about any new or changed service.
@@ -106,6 +137,7 @@ pub(super) fn warnings(state: &State, spec: &ServiceSpec) -> Vec<String> {
     let mut warnings = Vec::from_iter(data_warnings::two_writers(spec));
     let before = state.service_named(&spec.name).map(|service| &service.spec);
     warnings.extend(data_warnings::one_host(spec, before));
+    warnings.extend(untied_writers::of_spec(state, spec));
     warnings.extend(release::unseen_statuses(state, spec));
     warnings.extend(secret_variables::warnings(spec));
     warnings.extend(hosts::warning(state, spec));
@@ -114,7 +146,7 @@ pub(super) fn warnings(state: &State, spec: &ServiceSpec) -> Vec<String> {
         .labels
         .contains_key(swarmlet_core::model::NAMESPACE_LABEL)
     {
-        warnings.extend(swarmlet_core::backup_schedule::misplaced_marks(spec));
+        warnings.extend(swarmlet_core::backup_schedule::mark_warnings(spec));
     }
     warnings
 }

@@ -5,7 +5,6 @@ use std::time::{Duration, Instant};
 
 use swarmlet_archive::sealed::{self, Key};
 use swarmlet_core::backup_sets::time_name;
-use swarmlet_core::inner_volumes;
 use swarmlet_core::model::{
     Dump, Operation, OperationAction as Action, OperationKind, OperationPhase as Phase,
 };
@@ -14,6 +13,7 @@ use swarmlet_core::operations::{
 };
 use swarmlet_core::schema;
 use swarmlet_core::state::State;
+use swarmlet_core::{anonymous_data, inner_volumes, untied_writers};
 use swarmlet_proto::v1;
 use swarmlet_proto::v1::volume_request::Kind;
 
@@ -170,7 +170,8 @@ impl Volumes {
                 operation.max_stop = LONGEST_LOAD;
             }
         }
-        let unused = unused_name(state, name);
+        let unused =
+            unused_name(state, name).filter(|_| !anonymous_data::is_advised_copy(state, name));
         // The name in the backup is not mistyped: its service may be deployed afterwards.
         let is_own_name = opened.header.as_ref().is_some_and(|it| it.name == *name);
         let mut reasons = Vec::from_iter(loading.as_ref().map(Loading::describe));
@@ -191,8 +192,13 @@ impl Volumes {
         } else {
             inner_volumes::directories(state, name)
         };
-        self.exchange(driven, node, opened, loading, &found, inner_paths)
-            .await
+        let done = self
+            .exchange(driven, node, opened, loading, &found, inner_paths)
+            .await?;
+        for warning in untied_writers::between(state, &self.raft.state()) {
+            self.note(warning);
+        }
+        Ok(done)
     }
 
     /// Carries a restore out. `found` describes the files that it replaces.
@@ -242,8 +248,8 @@ impl Volumes {
                 "will be"
             };
             said.push(format!(
-                "The earlier data {is} in volume {kept}, which `swarmlet volume ls --copies` lists. To delete it, run \
-                 `swarmlet volume rm --node {hostname} {kept}`."
+                "The earlier data {is} in volume {kept}, which `swarmlet volume ls --copies` lists. Check the restored data \
+                 first. To delete the earlier data, run `swarmlet volume rm --node {hostname} {kept}`."
             ));
         }
         if is_outdated && state.backup_schedule().is_some() {

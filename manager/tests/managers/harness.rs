@@ -231,6 +231,7 @@ impl Node {
             expected: current.version,
             change: Some(Change::Spec(spec)),
             images: None,
+            allow_data_loss: false,
         };
         Ok(self
             .control()

@@ -161,6 +161,7 @@ async fn refusals_have_their_codes_and_texts() {
         expected: 1,
         change: Some(Change::Replicas(2)),
         images: None,
+        allow_data_loss: false,
     };
     let stale = manager.control().update_service(stale).await.unwrap_err();
     assert_eq!(

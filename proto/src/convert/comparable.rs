@@ -139,6 +139,9 @@ const LATER: &[(u32, &Path)] = &[
     (2, &[3, 20, 110]),
     // tasks.status.container.image_volumes
     (2, &[5, 12, 5, 110]),
+    // volume_files of tasks.status.container and of its sidecars
+    (5, &[5, 12, 5, 580]),
+    (5, &[5, 12, 5, 300, 580]),
     // deployments and staged
     (2, &[900]),
     (2, &[901]),

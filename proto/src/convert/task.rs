@@ -2,7 +2,7 @@
 
 use swarmlet_core::model::{
     ContainerStatus, Draining, NodeId, Probed, RestartHistory, ServiceId, Shared, SidecarStatus,
-    Task, TaskId, TaskPort, TaskSpec, TaskState, TaskStatus, Timestamp, Version,
+    Task, TaskId, TaskPort, TaskSpec, TaskState, TaskStatus, Timestamp, Version, VolumeFiles,
 };
 
 use super::field::{
@@ -114,15 +114,21 @@ record!(ContainerStatus {
     listening,
     unbound,
     image_volumes,
+    volume_files,
     sidecars,
     probed;
     memory_kill = memory_kill_ms
+});
+record!(VolumeFiles {
+    above_empty_mount,
+    found_in_mount
 });
 record!(SidecarStatus {
     name,
     id,
     pid,
     exit_code,
+    volume_files,
     has_image_volumes
 });
 record!(Probed { closed, sockets, intermittent; first_answer = first_answer_ns });
@@ -132,7 +138,13 @@ record!(TaskPort {
     protocol,
     mode
 });
-nested!(ContainerStatus, SidecarStatus, Probed, TaskPort);
+nested!(
+    ContainerStatus,
+    SidecarStatus,
+    Probed,
+    TaskPort,
+    VolumeFiles
+);
 record!(Draining { version; since = since_ms });
 record!(RestartHistory {
     failures, attempts; window_start = window_start_ms, not_before = not_before_ms

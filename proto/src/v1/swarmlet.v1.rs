@@ -3535,6 +3535,18 @@ pub struct ContainerStatus {
     /// The other containers of its task that have started.
     #[prost(message, repeated, tag = "300")]
     pub sidecars: ::prost::alloc::vec::Vec<SidecarStatus>,
+    #[prost(message, optional, tag = "580")]
+    pub volume_files: ::core::option::Option<VolumeFiles>,
+}
+/// Paths that an image declares with VOLUME.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct VolumeFiles {
+    /// The container has written to the anonymous volume, while a mount below it is empty.
+    #[prost(string, repeated, tag = "1")]
+    pub above_empty_mount: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The mount above already had files there when the container was created.
+    #[prost(string, repeated, tag = "2")]
+    pub found_in_mount: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SidecarStatus {
@@ -3548,6 +3560,8 @@ pub struct SidecarStatus {
     pub exit_code: ::core::option::Option<i32>,
     #[prost(bool, tag = "5")]
     pub has_image_volumes: bool,
+    #[prost(message, optional, tag = "580")]
+    pub volume_files: ::core::option::Option<VolumeFiles>,
 }
 /// The result of a node's connects to the targets of a task's published TCP ports.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -8334,6 +8348,8 @@ pub struct VolumeCopyResponse {
     pub version: u64,
     #[prost(string, tag = "2")]
     pub node_id: ::prost::alloc::string::String,
+    #[prost(string, repeated, tag = "580")]
+    pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RequireVolumesRequest {
@@ -14151,10 +14167,12 @@ pub struct UpdateNodeRequest {
     #[prost(message, optional, tag = "3")]
     pub spec: ::core::option::Option<NodeSpec>,
 }
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct UpdateNodeResponse {
     #[prost(uint64, tag = "1")]
     pub version: u64,
+    #[prost(string, repeated, tag = "580")]
+    pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// A call ends with ABORTED if the node's single writers take longer to stop than a call may take.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -14239,6 +14257,9 @@ pub struct UpdateServiceRequest {
     /// Absent: the images are stored as they were given.
     #[prost(message, optional, tag = "6")]
     pub images: ::core::option::Option<ImageQuery>,
+    /// Replaces tasks even if that discards data in their anonymous volumes.
+    #[prost(bool, tag = "580")]
+    pub allow_data_loss: bool,
     #[prost(oneof = "update_service_request::Change", tags = "3, 4, 5")]
     pub change: ::core::option::Option<update_service_request::Change>,
 }
@@ -14433,6 +14454,9 @@ pub struct RollbackServiceRequest {
     /// Zero: any version.
     #[prost(uint64, tag = "2")]
     pub expected: u64,
+    /// Replaces tasks even if that discards data in their anonymous volumes.
+    #[prost(bool, tag = "580")]
+    pub allow_data_loss: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RollbackServiceResponse {
@@ -14517,6 +14541,9 @@ pub struct RollbackStackRequest {
     pub to: ::core::option::Option<u32>,
     #[prost(message, optional, tag = "4")]
     pub start: ::core::option::Option<DeploymentStart>,
+    /// Replaces tasks even if that discards data in their anonymous volumes.
+    #[prost(bool, tag = "580")]
+    pub allow_data_loss: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListDeploymentsRequest {
@@ -14720,6 +14747,8 @@ pub struct RemoveVolumeResponse {
     /// The host names of the nodes that still have a copy, separated by commas.
     #[prost(string, tag = "2")]
     pub hostname: ::prost::alloc::string::String,
+    #[prost(string, repeated, tag = "580")]
+    pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// Empty fields match everything.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

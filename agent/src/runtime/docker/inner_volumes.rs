@@ -1,5 +1,5 @@
 //! Replaces the anonymous volume of an image's `VOLUME` below a mount with something that lasts.
-//! [`swarmlet_core::inner_volumes`] says with what, and what the leader refuses.
+//! [`swarmlet_core::inner_volumes`] says with what.
 //!
 //! **A new container** is created twice. The first one never starts: the engine fills its anonymous volume from the image,
 //! and an empty directory of the mount gets these files and their owner. The second one mounts that directory at the path.
@@ -54,7 +54,7 @@ impl DockerRuntime {
         id: &str,
         body: &mut ContainerCreateBody,
     ) -> Result<bool, RuntimeError> {
-        let mut added = Vec::new();
+        let (mut added, mut found) = (Vec::new(), Vec::new());
         for volume in self.coverings(id).await? {
             let mut mount = EngineMount {
                 typ: Some(MountType::VOLUME),
@@ -70,13 +70,14 @@ impl DockerRuntime {
             let subpath = volume.subpath(has_own_directory(task, &volume, &root));
             let (from, to) = (volume.data.clone(), (root.clone(), subpath.clone()));
             let provided = blocking(move || directories::provide(&from, &to.0, &to.1)).await;
-            provided.map_err(|error| {
+            let had_files = provided.map_err(|error| {
                 let text = format!("cannot prepare VOLUME {}: {error}", volume.path);
                 match error.kind() {
                     io::ErrorKind::InvalidData => RuntimeError::Rejected(text),
                     _ => RuntimeError::Refused(text),
                 }
             })?;
+            found.extend(had_files.then(|| volume.path.clone()));
             if volume.outer.kind == MountKind::Volume && self.versions().await?.0 >= SUBPATH_SINCE {
                 mount.source = Some(volume.outer.source);
                 mount.volume_options = Some(MountVolumeOptions {
@@ -89,6 +90,10 @@ impl DockerRuntime {
                 mount.source = Some(root.join(subpath).display().to_string());
             }
             added.push(mount);
+        }
+        if !found.is_empty() {
+            let labels = body.labels.get_or_insert_default();
+            labels.insert(label::FOUND_FILES.to_owned(), found.join("\n"));
         }
         let has_any = !added.is_empty();
         let host = body.host_config.get_or_insert_default();
@@ -343,6 +348,8 @@ fn failure(volume: &Covering, error: &io::Error) -> RuntimeError {
 }
 
 /// Has no time limit: a copy to another file system takes as long as the data needs.
-async fn blocking(work: impl FnOnce() -> io::Result<()> + Send + 'static) -> io::Result<()> {
+async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> io::Result<T> + Send + 'static,
+) -> io::Result<T> {
     tokio::task::spawn_blocking(work).await?
 }

@@ -104,6 +104,7 @@ impl DockerRuntime {
                 let Some(mut container) = container else {
                     return Ok(None);
                 };
+                container.volume_files = self.volume_searches.files(id, &found).await;
                 if let Some(state) = &found.state {
                     self.kills.complete(&mut container, state);
                 }
@@ -119,6 +120,7 @@ impl DockerRuntime {
                 Ok(Some(container))
             }
             Answer::Error(404, _) => {
+                self.volume_searches.forget(id);
                 self.exits.forget(id);
                 Ok(None)
             }
@@ -213,7 +215,9 @@ impl DockerRuntime {
             return Err(silent());
         };
         let container = answer?;
-        if let Some(container) = &container {
+        if let Some(container) = &container
+            && !self.volume_searches.is_open(&container.id)
+        {
             self.cache.put(found.summary, container);
         }
         Ok(container)

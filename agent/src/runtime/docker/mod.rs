@@ -51,6 +51,7 @@ mod steps;
 mod storage;
 mod swarm_writers;
 mod user;
+mod volume_files;
 mod volume_users;
 mod volumes;
 mod written;
@@ -111,6 +112,8 @@ mod label {
     pub(super) const TASK: &str = "swarmlet.task.id";
     pub(super) const TASK_NAME: &str = "swarmlet.task.name";
     pub(super) const PORTS: &str = "swarmlet.task.ports";
+    /// The `VOLUME`s of the image at which a mount already had files, one per line.
+    pub(super) const FOUND_FILES: &str = "swarmlet.task.found-files";
     /// The network whose address the balancer and the checks use; see [`hosts`](super::hosts).
     pub(super) const MAIN_NETWORK: &str = "swarmlet.task.network";
     pub(super) const NETWORK: &str = "swarmlet.network.id";
@@ -136,6 +139,7 @@ pub struct DockerRuntime {
     pulls: Pulls,
     directories: Directories,
     unlimited_logs: Unlimited,
+    volume_searches: volume_files::VolumeSearches,
     /// Whether no container has data to carry over: see [`inner_volumes`].
     has_no_coverings: Arc<AtomicBool>,
     /// The networks that the engine has had since the last failed start. Held while networks are changed.
@@ -177,6 +181,7 @@ impl DockerRuntime {
             pulls: Pulls::default(),
             directories: Directories::default(),
             unlimited_logs: Unlimited::default(),
+            volume_searches: volume_files::VolumeSearches::default(),
             has_no_coverings: Arc::default(),
             networks: Arc::default(),
             nano_cpus: Arc::default(),

@@ -54,6 +54,7 @@ pub(super) fn container(
         ports,
         state: container_state(state)?,
         image_volumes,
+        volume_files: None,
         failing: failing(state),
         last_memory_kill: 0,
     }))

@@ -182,6 +182,7 @@ impl ProcessRuntime {
             state,
             failing: None,
             image_volumes: Vec::new(),
+            volume_files: None,
             last_memory_kill,
         }))
     }

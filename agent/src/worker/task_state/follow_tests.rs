@@ -26,6 +26,7 @@ fn container(state: ContainerState, address: Option<&str>) -> Container {
         state,
         failing: None,
         image_volumes: Vec::new(),
+        volume_files: None,
         last_memory_kill: 0,
     }
 }

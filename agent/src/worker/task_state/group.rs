@@ -251,5 +251,6 @@ fn sidecar_status(member: &Member<'_>) -> Option<SidecarStatus> {
         pid: found.pid,
         exit_code: super::progress::exit_code(found),
         has_image_volumes: !found.image_volumes.is_empty(),
+        volume_files: found.volume_files.clone(),
     })
 }

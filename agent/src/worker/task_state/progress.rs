@@ -163,6 +163,7 @@ impl Entry {
             listening,
             unbound,
             image_volumes: container.image_volumes.clone(),
+            volume_files: container.volume_files.clone(),
             probed,
             memory_kill,
             sidecars: Vec::new(),

@@ -44,6 +44,7 @@ pub(super) async fn rollback(
         id: id.to_string(),
         stack: name::given_or_local(args.stack.given())?,
         to: args.to,
+        allow_data_loss: args.data_loss.allow_data_loss,
         start: Some(deploy::start(&own, &args.wait)),
     };
     if args.plan.dry_run {

@@ -54,6 +54,7 @@ fn changes_only_images(args: &ServiceUpdateArgs) -> Result<bool> {
     edit.set.image = None;
     let switches = [
         args.rollback,
+        args.data_loss.allow_data_loss,
         args.project.is_given(),
         args.check_version.is_some(),
         flags.plan.dry_run,

@@ -90,7 +90,11 @@ pub(super) async fn update(api: &Api, mut call: Call, id: &str) -> Result {
     }
     let (id, current) = (service.id.to_string(), &service.spec);
     if call.text("rollback") == "previous" {
-        let request = v1::RollbackServiceRequest { id, expected };
+        let request = v1::RollbackServiceRequest {
+            id,
+            expected,
+            allow_data_loss: false,
+        };
         let answer = api.control()?.rollback_service(request).await?;
         let warnings = Some(answer.into_inner().warnings).filter(|it| !it.is_empty());
         return ok(json!({"Warnings": warnings}));
@@ -137,6 +141,7 @@ pub(super) async fn update(api: &Api, mut call: Call, id: &str) -> Result {
         [current, &spec].map(|spec| spec.task.container().map(|container| &container.image));
     let images = image_query(&call).filter(|_| old != new);
     let request = v1::UpdateServiceRequest {
+        allow_data_loss: false,
         id,
         expected,
         images,

@@ -8,7 +8,7 @@ use crate::model::{
     Role, RuntimeKind, Service, Task, TaskState, Timestamp, Version, Volume,
 };
 use crate::state::State;
-use crate::{inner_volumes, scheduler};
+use crate::{anonymous_data, inner_volumes, scheduler};
 
 /// An operation that may begin.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -67,7 +67,7 @@ pub fn plan_backup(state: &State, name: &str) -> Result<Plan, Refused> {
         .filter(|names| names.iter().any(|it| it == name));
     check_certain(state, [name.to_owned()].into_iter().chain(groups.flatten()))?;
     check_restartable(state, name, owner)?;
-    refuse(inner_volumes::hinders_copy(state, name))?;
+    refuse(anonymous_data::hinders_copy(state, name))?;
     Ok(Plan {
         kind: OperationKind::Backup,
         volumes: vec![name.to_owned()],
@@ -89,7 +89,7 @@ pub fn plan_move(state: &State, name: &str, target: &Node) -> Result<Option<Plan
     volumes.retain(|other| tying(state, other).is_some_and(|it| it.node == *source));
     check_certain(state, volumes.iter().cloned())?;
     let mut names = volumes.iter();
-    refuse(names.find_map(|name| inner_volumes::hinders_move(state, name)))?;
+    refuse(names.find_map(|name| anonymous_data::hinders_move(state, name)))?;
     check_target(state, &volumes, target)?;
     Ok(Some(Plan {
         kind: OperationKind::Move,
@@ -106,7 +106,7 @@ pub fn plan_move(state: &State, name: &str, target: &Node) -> Result<Option<Plan
 /// The target cannot run the volume's services, or the restore would separate volumes that are used together.
 pub fn plan_restore(state: &State, name: &str, target: Option<&Node>) -> Result<Plan, Refused> {
     let source = record(state, name)?.map(|volume| &volume.node);
-    refuse(inner_volumes::hinders_copy(state, name))?;
+    refuse(anonymous_data::hinders_copy(state, name))?;
     let together = companions(state, name);
     let home = |name: &String| {
         let node = state.node(&tying(state, name)?.node)?;

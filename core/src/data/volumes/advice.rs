@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use super::{hostnames, is_in_doubt, newer_host};
+use super::{Presence, hostnames, is_in_doubt, is_recorded, newer_host, presence};
 use crate::backup_schedule;
-use crate::model::{Node, Returning, Volume};
+use crate::model::{Node, NodeId, Returning, Volume};
 use crate::rules::{AGREEING_STAMPS, is_in_force, stamps, volume::user};
 use crate::state::State;
 
@@ -39,6 +39,26 @@ pub fn backup_advice(state: &State, name: &str) -> Option<String> {
         location => format!("`{command} {location}`"),
     };
     Some(format!("restore its backup from {} with {how}", last.at))
+}
+
+/// Why a left-over copy must not be deleted. The advice to delete it may be from before the current copy was lost.
+#[must_use]
+pub fn hinders_removal(state: &State, name: &str, node: &NodeId) -> Option<String> {
+    let (volume, copy) = (state.volume(name)?, state.reported_volume(node, name)?);
+    let is_available = state.node(&volume.node).is_some_and(Node::is_ready)
+        && !volume.is_lost()
+        && matches!(
+            presence(state, volume),
+            Presence::Present | Presence::Unknown
+        );
+    let host = &state.node(node)?.description.hostname;
+    (!is_available && !copy.is_shared && !is_recorded(state, node, copy)).then(|| {
+        format!(
+            "the copy of volume {name} on {host} may be the last one, because the copy that tasks used on {} is not \
+             available: first recover the volume, or remove it from the cluster; to see its state, run `swarmlet volume ls`",
+            volume.hostname
+        )
+    })
 }
 
 /// The ways to the data of a volume that tasks cannot use. `other` is the way without a backup, if there is one.

@@ -46,7 +46,7 @@ mod tests;
 
 use std::collections::BTreeSet;
 
-pub use advice::backup_advice;
+pub use advice::{backup_advice, hinders_removal};
 pub(crate) use advice::{choices, doubt, remedy};
 pub(crate) use drivers::check_drivers;
 pub use search::{external, outdated_choice};

@@ -438,3 +438,28 @@ fn a_command_does_not_wait_for_a_volume_that_is_gone() {
         "{report:?}"
     );
 }
+
+#[test]
+fn a_left_over_copy_is_deleted_only_while_the_current_one_is_available() {
+    let losses: [fn(&mut World); 3] = [
+        |world| world.node_is(1, NodeState::Down),
+        |world| has(world, 1, &[]),
+        |world| has(world, 1, &[plain("data", "3")]),
+    ];
+    for lose in losses {
+        let mut world = World::new(2);
+        has(&mut world, 1, &[plain("data", "1")]);
+        has(&mut world, 2, &[plain("data", "2")]);
+        world.ok(Command::UseVolume(copy(1, "1")));
+        let refusal = |world: &World| hinders_removal(&world.state, "data", &node_id(2));
+        assert_eq!(refusal(&world), None);
+        lose(&mut world);
+        assert!(
+            refusal(&world)
+                .unwrap()
+                .contains("on n2 may be the last one")
+        );
+        give_up(&mut world);
+        assert_eq!(refusal(&world), None);
+    }
+}

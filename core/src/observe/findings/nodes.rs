@@ -9,7 +9,7 @@ use crate::model::{
     self, Availability, Impairment, Node, NodeState, Place, ProblemKind, Role, RuntimeKind,
     Timestamp,
 };
-use crate::scheduler::{fencing_advice, possible_writers};
+use crate::scheduler::{fencing_advice, is_replaced_writer, possible_writers};
 use crate::state::State;
 use crate::{diagnosis, liveness};
 
@@ -20,6 +20,7 @@ const GRACE: Duration = Duration::from_secs(60);
 const DAEMON_BOOTS_WITHIN: Duration = Duration::from_secs(10);
 
 const SECOND_WRITER: &str = "second-writer";
+const UNFENCED_WRITER: &str = "unfenced-writer";
 
 pub(super) fn find(state: &State) -> Vec<Finding> {
     let mut nodes: Vec<&Node> = state.nodes().collect();
@@ -29,6 +30,7 @@ pub(super) fn find(state: &State) -> Vec<Finding> {
     for node in nodes {
         found.extend(absent(node).into_iter().chain(network(node)));
         found.extend(second_writers(state, node));
+        found.extend(unfenced_writers(state, node));
         let problems = node.problems.iter();
         found.extend(problems.map(|it| of_problem(&diagnosis::place(node), it)));
     }
@@ -46,6 +48,13 @@ pub fn of_problem(at: &Place, problem: &model::Problem) -> Finding {
         ProblemKind::Disk { path, .. } => found.posted(DISK, &format!("{host} {path}"), at_once),
         ProblemKind::Impaired(it) if it.duty == "renew" => {
             found.posted(CERTIFICATE, &format!("node {host}"), at_once)
+        }
+        ProblemKind::Impaired(overlap) if overlap.duty == Impairment::ONE_WRITER => {
+            // The node has stopped the task, or is stopping it.
+            found.level = Warning;
+            found
+                .posted(SECOND_WRITER, host, at_once)
+                .numbered(problem.since.0)
         }
         ProblemKind::Impaired(it) => {
             // The proxy and the relay forward these connections.
@@ -114,6 +123,22 @@ fn second_writers<'a>(state: &'a State, node: &'a Node) -> impl Iterator<Item = 
         let since = node.problems.iter().map(|problem| problem.since).min();
         let from = since.map(|since| since.after(DAEMON_BOOTS_WITHIN));
         found.posted(SECOND_WRITER, &format!("{} {name}", at.hostname), from)
+    })
+}
+
+/// The single writers that were replaced on a host that does not answer. It may be dead, or only cut off. A host that loses
+/// its power after an overlap can never report it.
+fn unfenced_writers<'a>(state: &'a State, node: &'a Node) -> impl Iterator<Item = Finding> {
+    let replaced = possible_writers(state, node)
+        .filter(|task| !node.host_answers() && is_replaced_writer(state, task));
+    replaced.map(|task| {
+        let (at, name) = (diagnosis::place(node), task.name());
+        let text = format!(
+            "task {name} was replaced while {at} is unreachable: if that host still runs, {} has two writers",
+            task.shared_data_name()
+        );
+        let found = Warning.of("writers", text, "check that the host is off; if it was still running, check the data");
+        found.posted(UNFENCED_WRITER, &format!("{} {name}", at.hostname), Some(task.status.at))
     })
 }
 

@@ -234,6 +234,9 @@ pub(crate) fn judge_alone(state: &State, id: &ServiceId, goal: &Goal, now: Times
         let tasks = case.tally.newest.iter().copied();
         let unnamed = data_warnings::unnamed_volumes(&service.spec, tasks);
         report.warnings.extend(unnamed);
+        report
+            .warnings
+            .extend(data_warnings::found_files(state, service, goal.since));
         let unproven = crate::release::warning(service).filter(|_| is_recent(ended, goal));
         report.warnings.extend(unproven);
     }

@@ -112,7 +112,7 @@ pub fn reconcile(state: &State, now: Timestamp, seed: u64) -> Vec<Decision> {
     let on_it = state.nodes().filter(is_down);
     let on_it = on_it.flat_map(|node| state.tasks_on(&node.id));
     for task in on_it.filter(|task| is_lost(task) && !is_awaited(state, task)) {
-        let cause = "its node was down when the task had to stop";
+        let cause = abandon_reason(state, task);
         let command = Command::ReportTask {
             id: task.id.clone(),
             by: None,
@@ -125,6 +125,19 @@ pub fn reconcile(state: &State, now: Timestamp, seed: u64) -> Vec<Decision> {
         pass.decide(command, Effect::Orphaned, cause);
     }
     pass.decisions
+}
+
+/// The event of a single writer is the only trace of an overlap if its host never returns.
+fn abandon_reason(state: &State, task: &Task) -> &'static str {
+    let node = task.node.as_ref().and_then(|id| state.node(id));
+    let mut writers = node
+        .into_iter()
+        .flat_map(|node| crate::scheduler::possible_writers(state, node));
+    if writers.any(|writer| writer.id == task.id) {
+        "its node was down when the task had to stop: if that host still runs, the data may get two writers"
+    } else {
+        "its node was down when the task had to stop"
+    }
 }
 
 /// One run of the orchestrator.

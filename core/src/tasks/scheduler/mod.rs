@@ -40,8 +40,8 @@ pub(crate) use successor::{
     fits_after_hold, fits_in_place_of, has_place, needs_place_of, start_obstacle,
 };
 pub(crate) use writers::{
-    fencing_advice, has_awaited_writer, is_abandoned_writer, is_awaited, is_single_writer,
-    possible_writers,
+    fencing_advice, has_awaited_writer, is_abandoned_writer, is_awaited, is_replaced_writer,
+    is_single_writer, possible_writers,
 };
 
 use std::borrow::Cow;

@@ -69,6 +69,17 @@ pub(crate) fn is_abandoned_writer(state: &State, task: &Task) -> bool {
         && is_single_writer(state, task)
 }
 
+/// Whether a task was given up, and another node has got a task with its data.
+pub(crate) fn is_replaced_writer(state: &State, task: &Task) -> bool {
+    let is_successor = |other: &Task| {
+        other.node.is_some()
+            && other.node != task.node
+            && (other.is_live() || other.status.at > task.status.at)
+            && other.data_shared_with(task).is_some()
+    };
+    task.status.state == TaskState::Orphaned && state.tasks_of(&task.service).any(is_successor)
+}
+
 /// The single writers of a node whose end it has not reported.
 pub(crate) fn possible_writers<'a>(
     state: &'a State,

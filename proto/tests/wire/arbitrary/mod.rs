@@ -229,10 +229,16 @@ fn task_status() -> impl Strategy<Value = TaskStatus> {
     )
         .prop_map(
             |(id, pid, exit_code, address, (ejected, listening, unbound), probed, memory_kill)| {
+                let volume_files = exit_code.map(|_| swarmlet_core::model::VolumeFiles {
+                    above_empty_mount: vec![id.clone()],
+                    found_in_mount: vec!["/found".to_owned()],
+                });
                 ContainerStatus {
+                    volume_files: volume_files.clone(),
                     image_volumes: vec![id.clone(); unbound.len()],
                     sidecars: Vec::from_iter(ejected.then(|| SidecarStatus {
                         has_image_volumes: true,
+                        volume_files,
                         name: format!("name of {id}"),
                         id: id.clone(),
                         pid,

@@ -224,3 +224,83 @@ fn a_silent_writer_holds_back_no_other_service_that_shares_its_data() {
     let task = world.state.tasks_of(&service_id(2)).next().unwrap();
     assert_eq!(task.node, Some(node_id(2)));
 }
+
+fn constrained(constraint: &str) -> ServiceSpec {
+    let mut spec = shared();
+    spec.task.placement.constraints = vec![constraint.parse().unwrap()];
+    spec
+}
+
+#[test]
+fn untying_a_writer_from_a_down_node_warns() {
+    use crate::untied_writers::{between, of_spec};
+    let (here, there) = (
+        constrained("node.hostname==n1"),
+        constrained("node.hostname==n2"),
+    );
+    let with_volume = db(&[
+        export("data", ":/db"),
+        Mount {
+            target: "/own".to_owned(),
+            ..volume("own")
+        },
+    ]);
+    let pair = ServiceSpec {
+        mode: ServiceMode::Replicated { replicas: 2 },
+        ..shared()
+    };
+    for (before, after, warns) in [
+        (&here, &there, true),
+        (&here, &shared(), true),
+        (&with_volume, &shared(), true),
+        (&pair, &shared(), true),
+        (&here, &here, false),
+        (&shared(), &there, false),
+    ] {
+        assert_eq!(
+            !of_spec(&stopped(before.clone()).0.state, after).is_empty(),
+            warns
+        );
+        assert!(of_spec(&running(before.clone()).0.state, after).is_empty());
+    }
+    let (mut world, _) = stopped(with_volume);
+    let before = world.state.clone();
+    world.ok(Command::RemoveVolume {
+        name: "own".to_owned(),
+    });
+    assert!(
+        between(&before, &world.state)[0].ends_with("keep n1 off until it can reach a manager")
+    );
+}
+
+#[test]
+fn a_replaced_writer_is_posted_and_its_node_can_tell_an_overlap() {
+    for spec in [shared(), constrained("node.hostname==n1")] {
+        let (mut world, task) = stopped(spec);
+        answers(&mut world, false);
+        world.update(1, |spec| spec.task.placement.constraints.clear());
+        for _ in 0..3 {
+            world.settle();
+            for next in world
+                .members()
+                .iter()
+                .filter(|next| next.node == Some(node_id(2)))
+            {
+                world.report(&next.id, TaskState::Ready);
+            }
+        }
+        let findings = crate::findings::all(&world.state, world.now);
+        assert!(
+            findings
+                .iter()
+                .any(|found| found.kind == "unfenced-writer" && found.posted_from.is_some())
+        );
+        let mut sent = world.state.task(&task.id).unwrap().clone();
+        assert!(sent.status.message.contains("two writers"));
+        sent.may_start_alone = crate::local_start::may_start_alone(&world.state, &sent);
+        let earlier = sent.status.at.before(std::time::Duration::from_secs(1));
+        let overlaps = [earlier, world.now]
+            .map(|last_run| crate::local_start::was_second_writer(&sent, last_run));
+        assert_eq!(overlaps, [false, true]);
+    }
+}

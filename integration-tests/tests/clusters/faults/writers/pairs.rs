@@ -273,10 +273,12 @@ fn an_absent_witness_still_counts_and_a_host_that_answers_again_is_reported() ->
     wait_until(LATER, "a second writer", || {
         Ok((log.turns()?.len() > 2).then_some(()))
     })?;
+    receiver.gets("failed", "if that host still runs")?;
     cluster.hosts.heal(first, witness)?;
     doctor_says(log.manager(), "may have two writers")?;
     receiver.gets("failed", "may have two writers")?;
     cluster.hosts.heal(first, log.manager())?;
+    receiver.gets("failed", "may have had two writers")?;
     receiver.gets("resolved", "may have two writers")
 }
 
