@@ -22,7 +22,7 @@ pub enum NotAlone {
     /// The swarm has a leader.
     #[error(
         "the swarm has a leader (the manager at {0}), so no recovery is needed: remove lost managers with `swarmlet \
-         node rm --force NODE`; or demote them with `swarmlet node demote NODE`"
+         node rm --force ID`; or demote them with `swarmlet node demote ID`"
     )]
     Leader(SocketAddr),
     /// This is the only manager, and it leads.
@@ -34,7 +34,7 @@ pub enum NotAlone {
     /// Enough managers are reachable to elect a leader soon.
     #[error(
         "{present} of {voters} managers are reachable, and {needed} are enough to elect a leader: wait until a leader \
-         appears in `swarmlet node ls`; then remove lost managers with `swarmlet node rm --force NODE`"
+         appears in `swarmlet node ls`; then remove lost managers with `swarmlet node rm --force ID`"
     )]
     Majority {
         /// Number of reachable managers.

@@ -18,8 +18,8 @@ pub(crate) enum SessionError {
     /// The manager was left behind by a disaster recovery and does not know it.
     #[error(
         "the manager's state is outdated: the swarm was recovered without this manager (`swarmlet init \
-         --force-new-cluster`); if it was restored from a backup, on that manager run `swarmlet init \
-         --force-new-cluster --advertise-addr ADDRESS`"
+         --force-new-cluster`); only if it was restored from a backup and all newer managers are permanently lost, \
+         on that manager run `swarmlet init --force-new-cluster --advertise-addr ADDRESS`"
     )]
     Past,
     #[error("the manager does not respond")]

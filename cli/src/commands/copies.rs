@@ -69,9 +69,11 @@ pub(super) async fn tell_lost(node: &Node, client: &Client) {
     {
         let (name, host) = (&volume.name, &node.description.hostname);
         let advice = backup_advice(name, client).await.unwrap_or_else(|| {
-            format!("if you have a backup, run `swarmlet volume restore {name} FILE`")
+            format!("restore a backup with `swarmlet volume restore {name} FILE`")
         });
-        eprintln!("warning: volume {name} was on {host}: {advice}; or join that host again");
+        eprintln!(
+            "warning: volume {name} was on {host}: to keep all its data, join that host again; if the host is lost, {advice}"
+        );
     }
 }
 

@@ -92,6 +92,13 @@ fn check(program: &mut Command, code: &str) -> (usize, Vec<String>) {
         if !is_quoted {
             return Some(format!("{command}: put the command in backticks"));
         }
+        // A host name may belong to a new node by the time that the user follows the advice.
+        let has_name = ["NODE", "{host", "{name"]
+            .iter()
+            .any(|name| command.contains(name));
+        if command.starts_with("swarmlet node rm") && has_name {
+            return Some(format!("{command}: name the node by its ID"));
+        }
         (!parses(program, &with_placeholders(&command))).then(|| format!("{command}: invalid"))
     };
     (count, commands.into_iter().filter_map(fault).collect())

@@ -120,6 +120,7 @@ fn check_instance(state: &State, id: &NodeId, instance: &str) -> Result<(), Reje
     match state.node_on(instance).filter(|node| node.id != *id) {
         Some(node) => Err(Rejection::InstanceTaken {
             instance: instance.to_owned(),
+            node: node.id.clone(),
             hostname: node.description.hostname.clone(),
         }),
         None => Ok(()),

@@ -34,13 +34,15 @@ pub enum Rejection {
     NodeExists(NodeId),
     /// An EC2 instance counts once.
     #[error(
-        "instance {instance} is already node {hostname}: if that node no longer exists, run `swarmlet node rm --force {hostname}` on a manager"
+        "instance {instance} is already node {hostname}: if that node no longer exists, run `swarmlet node rm --force {node}` on a manager"
     )]
     InstanceTaken {
         /// The id of the instance.
         instance: String,
         /// The name of its node.
         hostname: String,
+        /// The ID of that node.
+        node: NodeId,
     },
     /// The service's identifier is already in use.
     #[error("service {0} already exists")]

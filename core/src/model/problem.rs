@@ -301,7 +301,7 @@ impl ProblemKind {
             Self::Silent => format!(
                 "start swarmlet on that node (`systemctl restart swarmlet`); to remove the node instead, stop its \
                  containers, then run `swarmlet node rm --force {}`",
-                at.hostname
+                at.node
             ),
             Self::Clock { .. } => {
                 "set the clock, and enable a time service (chrony, or `timedatectl set-ntp true`)"

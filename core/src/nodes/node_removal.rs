@@ -85,9 +85,11 @@ pub enum RemovalError {
     /// It is ready, and has not stopped a writer in time.
     #[error(
         "node {host} was drained but not removed, because it has not confirmed that its tasks stopped, and \
-         {writers}: stop the container, then repeat `swarmlet node rm --force {host}`"
+         {writers}: stop the container, then repeat `swarmlet node rm --force {node}`"
     )]
     NotStopped {
+        /// The ID of the node.
+        node: NodeId,
         /// The host name of the node.
         host: String,
         /// What may still write to which data.
@@ -147,7 +149,11 @@ impl NodeRemoval {
                     return Ok(RemovalStep::Wait);
                 }
                 if is_unconfirmed {
-                    return Err(RemovalError::NotStopped { host, writers });
+                    return Err(RemovalError::NotStopped {
+                        node: node.id.clone(),
+                        host,
+                        writers,
+                    });
                 }
             }
         }
@@ -284,9 +290,12 @@ mod tests {
     fn force_is_the_users_word_for_a_node_that_is_down() {
         let (mut world, _) = world();
         stop_daemon(&mut world);
-        let refusal = "node n1 was not removed, because it is marked down but is still reachable, and task db.1 may \
+        let refusal = format!(
+            "node n1 was not removed, because it is marked down but is still reachable, and task db.1 may \
                        still write to /mnt/db: start or reconnect swarmlet on that node; to remove the node \
-                       instead, stop swarmlet and the container there, then run `swarmlet node rm --force n1`";
+                       instead, stop swarmlet and the container there, then run `swarmlet node rm --force {}`",
+            node_id(1)
+        );
         assert_eq!(ask(&mut world, RemovalRequest::Plain), refusal);
         assert_eq!(ask(&mut world, RemovalRequest::Continued), refusal);
         assert_eq!(

@@ -124,7 +124,7 @@ impl Tightened {
 
 impl GuardDelivery {
     fn add(&mut self, state: &State, heard: &Heard, node: &Node, service: &str) {
-        let (at, name) = (diagnosis::place(node), &node.description.hostname);
+        let (at, id) = (diagnosis::place(node), &node.id);
         let mut problems = node.problems.iter().map(|problem| &problem.kind);
         let cut_off = problems.find(|kind| matches!(kind, ProblemKind::CutOff { .. }));
         let advice = match (diagnosis::reach(state, heard, node), cut_off) {
@@ -143,7 +143,7 @@ impl GuardDelivery {
             (HostReach::Answers, None) => format!(
                 "its daemon is not responding, but its host is reachable: start swarmlet there (`systemctl restart \
                  swarmlet`), or shut the host down; if another machine has its address now, run `swarmlet node rm \
-                 --force {name}`"
+                 --force {id}`"
             ),
             (HostReach::Untried, None) => {
                 "its daemon is not responding: start swarmlet there (`systemctl restart swarmlet`)"

@@ -358,8 +358,8 @@ fn place(state: &State, address: SocketAddr) -> Result<ManagerInfo, Status> {
     });
     if let Some(node) = taken {
         return Err(Status::already_exists(format!(
-            "a manager at {address} is already part of the cluster (node {}): remove it with \
-             `swarmlet node rm --force {}`, or advertise another address",
+            "a manager at {address} is already part of the cluster (node {}): if this host has replaced it, \
+             on a manager run `swarmlet node rm --force {}`; otherwise, advertise another address",
             node.id, node.id
         )));
     }

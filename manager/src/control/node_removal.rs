@@ -93,7 +93,7 @@ pub(super) fn check_vote(
         return Err(Status::failed_precondition(format!(
             "node {} is a cluster manager and is a member of the raft cluster. It must be demoted \
              to worker before removal: run `swarmlet node demote {}` first",
-            node.id, node.description.hostname
+            node.id, node.id
         )));
     }
     Ok(())

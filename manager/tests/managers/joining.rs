@@ -125,7 +125,7 @@ async fn a_node_is_removed_only_when_it_is_down_and_its_stream_ends() {
         refused.message(),
         format!(
             "node {own} is a cluster manager and is a member of the raft cluster. It must be \
-             demoted to worker before removal: run `swarmlet node demote m1` first"
+             demoted to worker before removal: run `swarmlet node demote {own}` first"
         )
     );
 

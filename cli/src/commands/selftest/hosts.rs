@@ -29,7 +29,8 @@ pub(super) fn admit(node: &Node) -> Check {
             "the host is off, its daemon has stopped, or it cannot reach the managers",
             format!(
                 "start the host; on that host, run `swarmlet doctor`; to remove the node instead, run `swarmlet node \
-                 rm {name}`"
+                 rm {}`",
+                node.id
             ),
         );
         Subject::Hosts.failed(

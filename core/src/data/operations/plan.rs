@@ -321,13 +321,13 @@ fn check_restartable(state: &State, name: &str, node: &Node) -> Result<(), Refus
 /// The volume's node is down, but its host answers.
 pub fn check_fenced(state: &State, name: &str) -> Result<(), Refused> {
     let node = crate::volumes::unfenced(state, name);
-    let Some(host) = node.map(|node| &node.description.hostname) else {
+    let Some((id, host)) = node.map(|node| (&node.id, &node.description.hostname)) else {
         return Ok(());
     };
     Err(Refused(format!(
         "a task may still write to volume {name} on {host}, which is marked down but is still reachable: start \
          swarmlet on that node; to join it again with its data, on that node first run `swarmlet leave --force`; to \
-         remove it, stop swarmlet and the container there, then run `swarmlet node rm --force {host}`"
+         remove it, stop swarmlet and the container there, then run `swarmlet node rm --force {id}`"
     )))
 }
 

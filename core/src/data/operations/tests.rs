@@ -347,7 +347,7 @@ fn a_volume_is_not_taken_from_a_host_that_still_answers() {
     world.ok(Command::ReportProblems { id, problems });
     let refusal = check_fenced(&world.state, "data").unwrap_err().to_string();
     assert!(
-        refusal.ends_with("`swarmlet node rm --force n1`"),
+        refusal.ends_with(&format!("`swarmlet node rm --force {}`", node_id(1))),
         "{refusal}"
     );
     world.ok(Command::RemoveNode { id: node_id(1) });

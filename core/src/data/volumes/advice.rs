@@ -73,12 +73,13 @@ pub(crate) fn remedy(state: &State, name: &str, other: Option<&str>) -> String {
     let node = state.volume(name).and_then(|it| state.node(&it.node));
     if let Some(node) = node.filter(|it| !it.is_ready() && it.host_answers()) {
         // All other commands are refused while a task may write there.
-        let host = &node.description.hostname;
+        let id = &node.id;
         let then = backup.map_or(String::new(), |it| format!("; then {it}"));
         return format!(
-            "start swarmlet on that node, which is still reachable; to join it again with its data, on that node \
+            "start swarmlet on that node, which is still reachable; if a new host has its name and address, joining \
+             that host is enough; to join it again with its data, on that node \
              first run `swarmlet leave --force`; to remove it, stop swarmlet and the container there, then run \
-             `swarmlet node rm --force {host}`{then}"
+             `swarmlet node rm --force {id}`{then}"
         );
     }
     match (backup, other) {

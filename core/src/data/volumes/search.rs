@@ -173,11 +173,15 @@ fn only_copy<'a>(
 ) -> Result<Option<(&'a Node, &'a ReportedVolume)>, String> {
     let behind: Vec<&Node> = behind(state).collect();
     if !behind.is_empty() {
+        let removal = |node: &&Node| {
+            let (id, host) = (&node.id, &node.description.hostname);
+            format!("; if {host} is permanently lost, run `swarmlet node rm {id}`")
+        };
         return Err(format!(
             "volume {name} may be on {}, whose volumes are unknown since the cluster was restored: wait until the \
-             volumes are reported; if a node is permanently lost, run `swarmlet node rm {}`",
+             volumes are reported{}",
             hostnames(behind.iter().copied()),
-            argument(&behind)
+            String::from_iter(behind.iter().map(removal))
         ));
     }
     let copies: Vec<_> = usable(state, name).collect();

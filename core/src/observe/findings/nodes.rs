@@ -87,12 +87,12 @@ pub(super) fn absent(node: &Node) -> Option<Finding> {
         || node.noticed().is_some()
         || status.message == liveness::HAS_LEFT;
     let from = (status.state == NodeState::Down && !is_planned).then_some(status.since);
-    let host = &node.description.hostname;
+    let (id, host) = (&node.id, &node.description.hostname);
     let removal = match node.spec.role {
         Role::Manager => {
-            format!("`swarmlet node demote {host}`; then run `swarmlet node rm {host}`")
+            format!("`swarmlet node demote {id}`; then run `swarmlet node rm {id}`")
         }
-        Role::Worker => format!("`swarmlet node rm {host}`"),
+        Role::Worker => format!("`swarmlet node rm {id}`"),
     };
     let found = Problem.of(
         "nodes",

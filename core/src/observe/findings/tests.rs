@@ -107,8 +107,14 @@ fn a_lost_manager_is_demoted_before_its_removal() {
     for (role, is_demoted) in [(Role::Worker, false), (Role::Manager, true)] {
         node.spec.role = role;
         let remedy = nodes::absent(&node).unwrap().remedy;
-        assert!(remedy.ends_with("`swarmlet node rm n1`"), "{remedy}");
-        assert_eq!(remedy.contains("`swarmlet node demote n1`"), is_demoted);
+        assert!(
+            remedy.ends_with(&format!("`swarmlet node rm {}`", node.id)),
+            "{remedy}"
+        );
+        assert_eq!(
+            remedy.contains(&format!("`swarmlet node demote {}`", node.id)),
+            is_demoted
+        );
     }
 }
 

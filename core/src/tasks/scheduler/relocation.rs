@@ -16,8 +16,8 @@ pub(super) fn held(state: &State, task: &Task) -> Option<String> {
     Some(match target {
         Some(node) if is_awaited && node.status.state == NodeState::Down => format!(
             "the {kind} of {subject} waits for {}, which is down: start that node, or remove it with `swarmlet node \
-             rm NODE`",
-            node.description.hostname
+             rm {}`",
+            node.description.hostname, node.id
         ),
         _ => format!("waits for the {kind} of {subject}"),
     })

@@ -105,14 +105,13 @@ pub(crate) fn fencing_advice(state: &State, node: &Node) -> String {
         .nodes()
         .any(|other| other.id != node.id && other.is_same_machine(node))
     {
-        // The host name now means the new node.
         return format!(
             "stop the old containers on that host (`docker ps`), which has rejoined as a new node; then run \
              `swarmlet node rm --force {}`",
             node.id
         );
     }
-    let removal = format!("`swarmlet node rm --force {}`", node.description.hostname);
+    let removal = format!("`swarmlet node rm --force {}`", node.id);
     if node.superseded {
         return format!(
             "shut that host down, or on that host run `swarmlet leave --force`; then run {removal}"

@@ -47,7 +47,11 @@ fn a_single_writer_is_replaced_only_when_its_host_is_gone() {
     let home = hosts.find(|host| host.name() == first.node).unwrap();
     let before = cluster.all_answer(80).unwrap();
     cluster.kill_daemon(home).unwrap();
-    let command = format!("`swarmlet node rm --force {}`", home.name());
+    let id = crate::cluster::text(
+        &cluster.nodes(&cluster.hosts[0]).unwrap()[home.name()],
+        "ID",
+    );
+    let command = format!("`swarmlet node rm --force {id}`");
     cluster.wait_for_task("db", "Pending", &command).unwrap();
     // A replacement would run by now, and every node has the table without a ready task.
     std::thread::sleep(Duration::from_secs(3));

@@ -283,7 +283,8 @@ fn the_advice_about_a_lost_host_begins_with_the_backup() {
         "start swarmlet on that node, which is still reachable",
     );
     assert!(
-        reason.contains("node rm --force n2") && !reason.contains("volume rm"),
+        reason.contains(&format!("node rm --force {}", node_id(2)))
+            && !reason.contains("volume rm"),
         "{reason}"
     );
 }

@@ -78,9 +78,12 @@ fn a_writer_keeps_serving_until_its_daemon_is_back() {
     let (mut world, old) = stopped(shared());
     assert_eq!(
         reason(&world).unwrap(),
-        "task db.1 may still write to volume data on n1, which is marked down but is still reachable: start or \
+        format!(
+            "task db.1 may still write to volume data on n1, which is marked down but is still reachable: start or \
          reconnect swarmlet on that node; to remove the node instead, stop swarmlet and the container there, then \
-         run `swarmlet node rm --force n1`"
+         run `swarmlet node rm --force {}`",
+            node_id(1)
+        )
     );
     assert_eq!(served(&world), ["10.0.0.1"]);
     world.node_is(1, NodeState::Ready);
@@ -159,7 +162,10 @@ fn no_command_gets_around_the_wait() {
         world.settle();
         assert!(world.state.task(&old.id).unwrap().is_live());
         let reason = reason(&world).unwrap();
-        assert!(reason.contains("node rm --force n1"), "{reason}");
+        assert!(
+            reason.contains(&format!("node rm --force {}", node_id(1))),
+            "{reason}"
+        );
     }
 }
 
