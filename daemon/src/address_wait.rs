@@ -47,7 +47,7 @@ impl Daemon {
         }
         let _node = self.node.lock().await;
         // The address may have come meanwhile.
-        if self.views.now().waits_for().is_some() {
+        if self.views.now().waits_for().is_some() && !self.end.is_cancelled() {
             let mut record = self.layout.load()?.context(INACTIVE)?;
             change(&mut record)?;
             self.layout.save(&record)?;

@@ -121,6 +121,7 @@ async fn on_new_host(
     if request.key.is_empty() {
         return Err(Status::failed_precondition(NO_KEY));
     }
+    daemon.refuse_earlier_nodes().await?;
     let mut backup = Backup::open(source, &request.key).await?;
     let root = backup.state.cluster().map(|it| &it.root_ca.certificate);
     let is_wanted = root.is_some_and(|root| ca_digest(root)[..] == request.root_digest[..]);

@@ -17,6 +17,7 @@ use tonic::Status;
 
 use crate::admission::JoinOptions;
 use crate::balancer::Balancer;
+use crate::earlier_node::Search;
 use crate::layout::Layout;
 use crate::node::{InitOptions, Node, SETTLE_JOINED};
 use crate::record::{Leaving, NodeRecord};
@@ -108,10 +109,22 @@ impl Daemon {
         // A node that could not be started again is still a member.
         let stays = |record: NodeRecord| record.leaving.is_none();
         let on_disk = self.layout.load().map_err(|error| refused(&error))?;
-        match node.is_some() || on_disk.is_some_and(stays) {
-            true => Err(Status::failed_precondition(ACTIVE)),
-            false => Ok(node),
+        if node.is_some() || on_disk.is_some_and(stays) {
+            return Err(Status::failed_precondition(ACTIVE));
         }
+        self.refuse_earlier_nodes().await?;
+        Ok(node)
+    }
+
+    pub(crate) async fn refuse_earlier_nodes(&self) -> Result<(), Status> {
+        self.search()?
+            .refuse()
+            .await
+            .map_err(|error| refused(&error))
+    }
+
+    fn search(&self) -> Result<Search, Status> {
+        Search::new(&self.layout, &self.settings).map_err(|error| refused(&error))
     }
 
     /// Creates a node. If that fails, but the cluster may already depend on the node, it is
@@ -146,8 +159,8 @@ impl Daemon {
         Node::restore(&self.layout, self.settings.clone(), record, balancer).await
     }
 
-    /// Removes this node from its cluster. Returns the local volumes of its tasks.
-    pub(crate) async fn leave(&self, how: Leaving) -> Result<Vec<String>, Status> {
+    /// Removes this node from its cluster. By force, it also stops what earlier nodes have left running.
+    pub(crate) async fn leave(&self, how: Leaving) -> Result<v1::LeaveResponse, Status> {
         if how == Leaving::Forced {
             let ended = self.end_wait(|record| {
                 record.leaving = Some(how);
@@ -156,8 +169,24 @@ impl Daemon {
             ended.await.map_err(|error| refused(&error))?;
         }
         let mut node = self.settled().await?;
+        let earlier = (how == Leaving::Forced)
+            .then(|| self.search())
+            .transpose()?;
+        let mut notes = Vec::new();
         let Some(leaving) = node.as_ref() else {
-            return Err(Status::failed_precondition(INACTIVE));
+            if let Some(earlier) = earlier {
+                notes = earlier
+                    .leave_locked()
+                    .await
+                    .map_err(|error| refused(&error))?;
+            }
+            if notes.is_empty() {
+                return Err(Status::failed_precondition(INACTIVE));
+            }
+            return Ok(v1::LeaveResponse {
+                volumes: Vec::new(),
+                notes,
+            });
         };
         let volumes = leaving.volumes().await;
         // Recorded before the other managers are told. Otherwise a node that they have removed
@@ -172,6 +201,12 @@ impl Daemon {
             Some(leaving) => leaving.leave(&self.layout).await,
             None => Ok(()),
         };
+        if let Some(earlier) = earlier {
+            notes.extend(match earlier.stop().await {
+                Ok(stopped) => stopped.note(),
+                Err(error) => Some(format!("WARNING: {error:#}")),
+            });
+        }
         match self.mode {
             Mode::Foreground => self.views.show(Phase::Inactive),
             Mode::Supervised => {
@@ -180,7 +215,8 @@ impl Daemon {
                 self.end.cancel();
             }
         }
-        result.map(|()| volumes).map_err(|error| refused(&error))
+        result.map_err(|error| refused(&error))?;
+        Ok(v1::LeaveResponse { volumes, notes })
     }
 }
 

@@ -10,14 +10,19 @@ use anyhow::{Context, Result, bail};
 use rustix::fs::{FlockOperation, flock};
 use rustix::process::{Pid, getpid};
 use swarmlet_agent::files;
+use swarmlet_core::model::NodeId;
 use swarmlet_proto::durable::{self, Unreadable};
 use swarmlet_proto::identity::Identity;
 
+use crate::failure::DaemonFailure;
 use crate::record::{Leaving, NodeRecord};
 use crate::{denied, log_file, sealed};
 
 /// Default directory for the node's state.
 pub const DEFAULT_DATA_DIR: &str = "/var/lib/swarmlet";
+
+/// The files of a node, in the order in which they are set aside. After a crash in between, the rest counts as damaged.
+const NODE_FILES: [&str; 5] = ["raft", "manager", "certificates", "agent", "node.json"];
 
 /// Serializes changes of the node's record. A request to leave and a new voter can change it at the same time.
 static CHANGING: Mutex<()> = Mutex::new(());
@@ -72,6 +77,20 @@ impl Layout {
     /// The log of a detached daemon.
     pub fn daemon_log(&self) -> PathBuf {
         self.root.join("daemon.log")
+    }
+
+    /// The error with which the last daemon has ended.
+    pub(crate) fn daemon_error(&self) -> PathBuf {
+        self.root.join("daemon.error")
+    }
+
+    /// The ID in the node's certificate, if that can be read.
+    pub fn node_id(&self) -> Option<NodeId> {
+        Some(Identity::load(&self.certificates()).ok()??.node)
+    }
+
+    pub(crate) fn has_node_files(&self) -> bool {
+        NODE_FILES.iter().any(|name| self.root.join(name).exists())
     }
 
     /// The balancer's control socket.
@@ -200,7 +219,14 @@ impl Layout {
         let path = self.node();
         let bytes = match fs::read(&path) {
             Ok(bytes) => bytes,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                // An agent starts only after the record was written. The next `init` would delete what is left.
+                if !self.removed().exists() && self.certificates().exists() && self.agent().exists()
+                {
+                    return Err(self.damaged(&path, "the file is missing"));
+                }
+                return Ok(None);
+            }
             Err(error) => {
                 return Err(denied::failed(
                     error,
@@ -268,12 +294,32 @@ impl Layout {
     /// The error for a damaged record. Nothing is repaired automatically: the node's certificate,
     /// log and tasks stay until an administrator decides.
     fn damaged(&self, path: &Path, reason: &str) -> anyhow::Error {
-        anyhow::anyhow!(
-            "{} is damaged: {reason}; nothing was changed: restore only this file from a backup; or move {} aside, \
-             join again, and remove the old node with `swarmlet node rm --force NODE`",
-            path.display(),
-            self.root.display()
-        )
+        let problem = format!(
+            "{} is damaged: {reason}; nothing was changed",
+            path.display()
+        );
+        DaemonFailure::damaged(self, path, problem).into()
+    }
+
+    /// Moves the files of a node that does not run into a new subdirectory, and returns it. They may be the only copy of
+    /// the cluster's state or of a stored image, and no manager can be asked.
+    pub(crate) fn set_aside(&self) -> Result<Option<PathBuf>> {
+        self.finish_removal()?;
+        if !self.has_node_files() {
+            return Ok(None);
+        }
+        let kept = self
+            .root
+            .join(format!("left-{}", swarmlet_proto::clock::now().0));
+        durable::private_directory(&kept)
+            .with_context(|| format!("cannot create {}", kept.display()))?;
+        for name in NODE_FILES {
+            remove(&self.root.join(name), |path| {
+                durable::publish(path, &kept.join(name))
+            })?;
+        }
+        self.wipe()?;
+        Ok(Some(kept))
     }
 
     /// Removes the node's files. The record is renamed first, so that a crash leaves no half-removed
@@ -294,7 +340,12 @@ impl Layout {
             remove(&socket, |path| fs::remove_file(path))?;
         }
         let log = self.lb_log();
-        let files = [self.lb_pid(), log_file::previous(&log), log];
+        let files = [
+            self.daemon_error(),
+            self.lb_pid(),
+            log_file::previous(&log),
+            log,
+        ];
         for file in files.into_iter().chain(self.half_written()) {
             if let Err(error) = remove(&file, |path| fs::remove_file(path)) {
                 tracing::warn!(
@@ -421,10 +472,10 @@ mod tests {
         let refused = |file: &str, reason: &str| {
             fs::write(layout.node(), file).unwrap();
             let error = layout.load().unwrap_err().to_string();
-            let (path, root) = (layout.node(), layout.root().display().to_string());
+            let path = layout.node();
             let expected = format!("{} is damaged: {reason}; nothing was", path.display());
             assert!(error.starts_with(&expected), "{error}");
-            assert!(error.contains(&format!("move {root} aside")), "{error}");
+            assert!(error.contains("`swarmlet join-token worker`"), "{error}");
             assert_eq!(fs::read_to_string(path).unwrap(), file, "it stays");
         };
         refused("", "the file is empty");

@@ -14,7 +14,9 @@ mod core_dump;
 mod daemon;
 mod denied;
 mod docker_api;
+pub mod earlier_node;
 mod ec2;
+mod failure;
 mod files;
 mod force_new_cluster;
 mod gate;
@@ -48,6 +50,7 @@ mod view;
 
 pub use advertise::{advertise, exposure, is_own};
 pub use daemon::{ACTIVE, Mode};
+pub use failure::DaemonFailure;
 pub use kernel_path::has_kernel_path;
 pub use layout::{DEFAULT_DATA_DIR, Layout};
 pub use network::supports_networks;

@@ -174,8 +174,8 @@ impl Local for LocalService {
             false => Leaving::Asked,
         };
         let daemon = self.daemon.clone();
-        let volumes = spawned(async move { daemon.leave(how).await }).await?;
-        Ok(Response::new(v1::LeaveResponse { volumes }))
+        let left = spawned(async move { daemon.leave(how).await }).await?;
+        Ok(Response::new(left))
     }
 }
 

@@ -135,6 +135,8 @@ impl Node {
         let sink = Arc::new(balancer.clone());
         let kind = runtime.kind();
         if let Some(manager) = &manager {
+            let alarm = report_lost_entries(manager.clone());
+            tokio::spawn(stop.clone().run_until_cancelled_owned(alarm));
             let runtime = runtime.clone();
             // The engine asks the registry, so the same mirrors, certificates and proxies apply as
             // for pulls.
@@ -184,6 +186,7 @@ impl Node {
         let started = Self::start(layout, parts).await;
         if started.is_err() {
             balancer.stop().await;
+            crate::earlier_node::stop_balancers(layout).await;
         }
         started
     }
@@ -273,6 +276,15 @@ impl Node {
             manager.shutdown().await;
         }
     }
+}
+
+/// Raises an alarm once the leader lacks committed entries, and keeps it until this future is dropped.
+async fn report_lost_entries(manager: Manager) {
+    let index = manager.raft().lost_entries().await;
+    let node = manager.identities().identity().node.clone();
+    let alarm = Alarm::new(Duty::FollowLeader);
+    alarm.raise(format!("the node with ID {node} has committed entries up to {index}, and a manager may have started from an old copy of its files"));
+    std::future::pending::<()>().await;
 }
 
 /// Adopts or starts the balancer, with a relay if this node has a container network.

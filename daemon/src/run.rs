@@ -12,6 +12,7 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 use crate::daemon::{Daemon, Mode};
+use crate::failure::DaemonFailure;
 use crate::layout::Layout;
 use crate::settings::Settings;
 use crate::view::{Phase, Views};
@@ -45,7 +46,13 @@ pub fn run(layout: Layout, settings: Settings, mode: Mode, socket: &Path) -> Res
     // needed.
     runtime.shutdown_background();
     pid_file::remove(&layout.daemon_pid(), std::process::id());
-    result
+    result.map_err(|error| record_failure(&layout, &error).into())
+}
+
+fn record_failure(layout: &Layout, error: &anyhow::Error) -> DaemonFailure {
+    let failure = DaemonFailure::of(layout, error);
+    failure.save(layout);
+    failure
 }
 
 async fn serve(layout: Layout, settings: Settings, mode: Mode, socket: &Path) -> Result<()> {
@@ -99,6 +106,11 @@ async fn serve(layout: Layout, settings: Settings, mode: Mode, socket: &Path) ->
         result = terminated() => result,
     };
     daemon.end.cancel();
+    if let Err(error) = &result {
+        // Requests that wait for the node get the reason.
+        let reason = record_failure(&daemon.layout, error).to_string();
+        daemon.views.show(Phase::Waiting(reason));
+    }
     // The reply to the request that ended the daemon must still be sent.
     if served.is_none()
         && let Err(error) = serving.await
@@ -131,6 +143,7 @@ async fn live(daemon: &Arc<Daemon>) -> Result<()> {
         let record = daemon.await_address().await?;
         let mut node = daemon.node.lock().await;
         let restored = daemon.restore(record, None).await?;
+        DaemonFailure::clear(&daemon.layout);
         daemon.views.show(restored.view());
         *node = Some(restored);
         drop(node);

@@ -28,7 +28,8 @@ pub(crate) fn admit(
         {
             Err(Status::failed_precondition(format!(
                 "node {node} is connected from {original}, and the host at {copy} has a copy of its state directory: \
-                 delete that directory at {copy}, then on that host run `swarmlet join`",
+                 on the host at {copy}, run `systemctl stop swarmlet`; then run `swarmlet leave --force`; then run \
+                 `swarmlet join`",
                 original = speaker.address,
                 copy = new.address
             )))

@@ -84,9 +84,7 @@ pub enum IdentityError {
     #[error("cannot generate a key and its certificate request")]
     Request(#[source] rcgen::Error),
     /// The file exists, but does not contain one certificate, one key and one root.
-    #[error(
-        "{path} is damaged: {reason}; restore it from a backup, or remove the node's data and join again"
-    )]
+    #[error("{path} is damaged: {reason}")]
     Damaged {
         /// Path of the file.
         path: String,

@@ -41,6 +41,8 @@ pub enum Duty {
     OneWriter,
     /// Starting a single writer on shared storage, which may need a manager.
     StartWriter,
+    /// Following a leader that has all entries which this manager has committed.
+    FollowLeader,
 }
 
 /// A name for programs, the failure with its consequence, and the remedy.
@@ -156,6 +158,13 @@ impl Duty {
                  have taken over the task",
                 "start the managers; or make sure that no other host runs the task, and on this node run `swarmlet \
                  task start TASK`",
+            ],
+            Self::FollowLeader => [
+                "lost-writes",
+                "has acknowledged changes that the leader has lost, so it no longer follows the leader",
+                "to keep those changes and lose all later ones, stop the other managers, and on that node run `swarmlet \
+                 init --force-new-cluster`; to lose those changes instead, on the leader run `swarmlet node demote ID`; \
+                 when the node is a worker, run `swarmlet node promote ID`",
             ],
             Self::FindManagers => [
                 "ec2-managers",

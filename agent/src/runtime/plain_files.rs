@@ -228,6 +228,13 @@ pub fn remove_all(scope: &Scope) {
     }
 }
 
+/// As [`remove_all`], for a node whose other files may be gone.
+pub(crate) fn remove_of_node(node: &NodeId) {
+    if let Some(directory) = directory(node) {
+        with_programs(&directory).for_each(|directory| remove_directory(&directory));
+    }
+}
+
 fn remove_directory(directory: &Path) {
     if let Err(error) = fs::remove_dir_all(directory)
         && error.kind() != io::ErrorKind::NotFound

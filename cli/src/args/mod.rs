@@ -106,6 +106,8 @@ pub(crate) use volume_data::{
 };
 pub(crate) use wait::WaitFlags;
 
+pub(crate) const DEFAULT_SOCKET: &str = "/run/swarmlet/swarmlet.sock";
+
 /// Run containers on a cluster of Linux hosts.
 ///
 /// Every host accepts connections to published ports and forwards them to the containers.
@@ -132,7 +134,7 @@ pub(crate) struct Global {
         global = true,
         env = "SWARMLET_SOCKET",
         value_name = "PATH",
-        default_value = "/run/swarmlet/swarmlet.sock",
+        default_value = DEFAULT_SOCKET,
         hide_env_values = true,
         hide_short_help = true,
         help_heading = "Global options"

@@ -11,7 +11,7 @@ use swarmlet_daemon::{exposure, is_own};
 use swarmlet_proto::v1;
 use tokio::time::{Instant, sleep};
 
-use crate::args::host::{DaemonFlags, InitArgs, JoinArgs, LeaveArgs};
+use crate::args::host::{DaemonFlags, InitArgs, JoinArgs};
 use crate::client::{Client, call_within};
 use crate::commands::role::warn_of_two;
 use crate::host::docker_swarm::DockerSwarm;
@@ -57,7 +57,7 @@ pub(crate) async fn init(args: InitArgs, socket: &Path) -> Result<()> {
         if answer.is_err() && is_in_no_swarm(&client).await {
             started.undo(socket).await;
         }
-        return print_alone(&answer?);
+        return print_alone(&answer?, &client).await;
     }
     let answer = undo_start(answer, started, &client, socket).await;
     let answer = answer.map_err(|error| blame_docker_swarm(error, &args.daemon))?;
@@ -102,8 +102,8 @@ fn warn_of_address(address: &str) {
     if !is_own(address.ip()) {
         eprintln!(
             "WARNING: {} is not an address of this machine. This is correct only if NAT forwards \
-             the address to this machine. Otherwise, run `swarmlet leave --force` and try again \
-             with the correct --advertise-addr.",
+             the address to this machine. Otherwise, before you deploy anything, run `swarmlet leave --force` and try \
+             again with the correct --advertise-addr. On the only manager, that command deletes the cluster.",
             address.ip()
         );
     }
@@ -126,17 +126,22 @@ async fn is_in_no_swarm(client: &Client) -> bool {
 }
 
 /// Prints the state of the swarm after `--force-new-cluster`, and how managers join it again.
-fn print_alone(answer: &v1::InitResponse) -> Result<()> {
+async fn print_alone(answer: &v1::InitResponse, client: &Client) -> Result<()> {
     print(&format!(
         "Swarm initialized: current node ({}) is now the only manager, and services continue to \
          run.\n\n",
         answer.node_id
     ))?;
     if !answer.left_behind.is_empty() {
+        // The recovery has succeeded, even if the nodes cannot be listed.
+        let nodes = client.nodes().await.unwrap_or_default();
+        let lost = nodes.iter().filter(|(node, _)| node.superseded);
+        let ids = Vec::from_iter(lost.map(|(node, _)| node.id.as_str())).join(" ");
         print(&format!(
             "Lost managers: {}. If one of them recovers, run `swarmlet leave --force` on it and join it again. To \
-             remove it from the list of nodes, run `swarmlet node rm NODE`.\n\n",
-            answer.left_behind.join(", ")
+             remove them from the list of nodes, run `swarmlet node rm {}`.\n\n",
+            answer.left_behind.join(", "),
+            if ids.is_empty() { "ID" } else { &ids }
         ))?;
     }
     print(
@@ -215,16 +220,6 @@ pub(crate) async fn join(args: JoinArgs, socket: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Removes this node from its cluster.
-///
-/// # Errors
-/// An error for the user.
-pub(crate) async fn leave(args: &LeaveArgs, client: &Client, socket: &Path) -> Result<()> {
-    request_leave(v1::LeaveRequest { force: args.force }, client, socket).await?;
-    print("Node left the swarm.\n")?;
-    Ok(())
-}
-
 /// Also waits for the end of a daemon that ends with its node.
 pub(super) async fn request_leave(
     request: v1::LeaveRequest,
@@ -234,6 +229,9 @@ pub(super) async fn request_leave(
     let pid = client.info().await?.pid;
     let _wait = Wait::at_most(LEAVE_DEADLINE, "this node to stop its tasks and leave");
     let left = call_within(LEAVE_DEADLINE, client.local().leave(request)).await?;
+    for note in left.notes {
+        eprintln!("{note}");
+    }
     for name in left.volumes {
         eprintln!(
             "WARNING: the data of volume {name} is only on this host, and remains in Docker. Tasks that use the \

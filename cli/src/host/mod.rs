@@ -10,6 +10,7 @@ mod docker_swarm;
 mod doctor;
 mod install;
 pub(crate) mod lb;
+mod leave;
 mod membership;
 pub(crate) mod restore;
 mod selftest_task;
@@ -24,7 +25,6 @@ use swarmlet_agent::{runtime::process::shim, whoami};
 use swarmlet_daemon::{Mode, supervisor};
 
 use crate::args::host::{DaemonArgs, HostCommand};
-use crate::client::Client;
 use crate::commands;
 use crate::remote::Target;
 use crate::runtime::one_thread;
@@ -56,14 +56,20 @@ pub(crate) fn run(command: HostCommand, target: &Target) -> Result<ExitCode> {
     }
     let socket = &target.socket;
     match command {
-        HostCommand::Init(args) => one_thread()?.block_on(membership::init(*args, socket))?,
-        HostCommand::Join(args) => match &args.aws {
-            Some(name) => one_thread()?.block_on(aws::join::run(name, &args, socket))?,
-            None => one_thread()?.block_on(membership::join(*args, socket))?,
-        },
-        HostCommand::Leave(args) => one_thread()?.block_on(async {
-            membership::leave(&args, &Client::connect(socket).await?, socket).await
-        })?,
+        HostCommand::Init(args) => {
+            let layout = args.daemon.layout();
+            let created = one_thread()?.block_on(membership::init(*args, socket));
+            created.map_err(|error| start::blame_files(error, &layout))?;
+        }
+        HostCommand::Join(args) => {
+            let layout = args.daemon.layout();
+            let joined = match &args.aws {
+                Some(name) => one_thread()?.block_on(aws::join::run(name, &args, socket)),
+                None => one_thread()?.block_on(membership::join(*args, socket)),
+            };
+            joined.map_err(|error| start::blame_files(error, &layout))?;
+        }
+        HostCommand::Leave(args) => one_thread()?.block_on(leave::run(&args, socket))?,
         HostCommand::Doctor(args) => return one_thread()?.block_on(doctor::run(*args, socket)),
         HostCommand::Demo(args) => return one_thread()?.block_on(demo::run(&args)),
         HostCommand::Install(args) => one_thread()?.block_on(install::install(&args))?,

@@ -30,6 +30,7 @@ pub(crate) async fn run(
         membership::undo_start(restored, started, &client, socket).await
     };
     restore.await.map_err(|error| {
+        let error = start::blame_files(error, &flags.layout());
         let text = format!("{error:#}");
         match with_variables(&text, &command) {
             advice if advice == text => error,

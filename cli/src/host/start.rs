@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use rustix::process::{Pid, Signal, kill_process, test_kill_process};
-use swarmlet_daemon::log_file;
+use swarmlet_daemon::{DaemonFailure, Layout, log_file};
 use tokio::time::Instant;
 
 use crate::args::host::DaemonFlags;
@@ -84,6 +84,12 @@ pub(crate) async fn ensure(socket: &Path, flags: &DaemonFlags) -> Result<(Client
     })
     .await?;
     Ok((client, Started::Detached { pid }))
+}
+
+/// Replaces the error of a command whose daemon has damaged files. That daemon may end before it can answer.
+pub(super) fn blame_files(error: anyhow::Error, layout: &Layout) -> anyhow::Error {
+    let failure = DaemonFailure::last(layout).filter(|failure| failure.recovery.is_some());
+    failure.map_or(error, Into::into)
 }
 
 /// Warns that the flags have no effect: a running daemon keeps its settings and is not restarted

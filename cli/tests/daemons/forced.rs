@@ -83,7 +83,7 @@ fn says_that_it_is_out(cluster: &Cluster, node: usize, why: &str) {
     assert!(
         doctor
             .stdout
-            .contains("-> on this host, run `swarmlet leave --force`"),
+            .contains("-> on this host, run `swarmlet leave --force --if-broken`"),
         "{doctor:?}"
     );
     assert!(!doctor.stdout.contains("can reach TCP 2377"), "{doctor:?}");
@@ -151,7 +151,7 @@ fn a_manager_goes_on_without_the_others_which_are_refused_until_they_join_again(
         "{refused}"
     );
 
-    cluster.ok(1, &["leave", "--force"]);
+    cluster.ok(1, &["leave", "--force", "--if-broken"]);
     cluster.ok(0, &["node", "rm", "host2"]);
     cluster.join(1, "manager");
     wait_for_nodes(

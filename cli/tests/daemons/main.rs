@@ -9,6 +9,7 @@ mod backups;
 mod balancer;
 mod checks;
 mod cluster;
+mod damaged;
 mod deployments;
 mod edge;
 mod events;

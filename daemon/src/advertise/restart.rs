@@ -87,7 +87,7 @@ pub(crate) fn missing(last: &NodeRecord) -> String {
     let name = last.interface.as_ref().map(|it| format!(" on {}", it.name));
     format!(
         "this node waits for its address {}{}: restore the address; or restart the daemon with another address in \
-         SWARMLET_LISTEN_ADDR; or run `swarmlet leave --force`",
+         SWARMLET_LISTEN_ADDR; or, unless this is the only manager, run `swarmlet leave --force`",
         last.advertise.ip(),
         name.unwrap_or_default()
     )

@@ -55,7 +55,7 @@ impl Node {
         check_listens(cluster_port.ip(), address.ip())?;
         let listener = listen(cluster_port).await?;
         try_port(&settings, address.ip()).await?;
-        let runtime = engine(&settings, ENGINE_PATIENCE).await?;
+        let runtime = engine(layout, &settings, ENGINE_PATIENCE).await?;
         let facts = facts(&settings, address)?;
         let record = record(&settings, address, runtime.kind());
         let request = BootstrapRequest {

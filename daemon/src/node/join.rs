@@ -43,7 +43,7 @@ impl Node {
         // they are told about a port that cannot be bound before they add the node.
         let mut listener = listen(settings.stored.listen).await;
         let obstacle = listener.as_ref().err().map(|error| format!("{error:#}"));
-        let runtime = engine(&settings, ENGINE_PATIENCE).await?;
+        let runtime = engine(layout, &settings, ENGINE_PATIENCE).await?;
         let facts_of_machine = facts(&settings, settings.stored.listen)?;
         let description = describe(&facts_of_machine, runtime.as_ref()).await;
         let joined = admission::join(&options, &settings, &description, obstacle).await?;

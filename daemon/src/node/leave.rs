@@ -88,6 +88,7 @@ impl Node {
     pub(crate) async fn leave(self, layout: &Layout) -> Result<()> {
         let tasks = self.agent.leave().await;
         self.balancer.stop().await;
+        crate::earlier_node::stop_balancers(layout).await;
         self.stop_manager().await;
         layout.wipe()?;
         tracing::info!("left the swarm");

@@ -11,6 +11,8 @@ use swarmlet_core::model::{Resources, RuntimeKind};
 
 use crate::advertise::is_own;
 use crate::advertise::restart::interface_of;
+use crate::earlier_node::Search;
+use crate::layout::Layout;
 use crate::record::{NodeRecord, StoredRuntime};
 use crate::settings::{Settings, generic_resources};
 
@@ -19,11 +21,19 @@ use crate::settings::{Settings, generic_resources};
 pub(super) const ENGINE_PATIENCE: Duration = Duration::from_secs(20);
 
 /// Creates the runtime of a new node once its engine answers.
-pub(super) async fn engine(settings: &Settings, patience: Duration) -> Result<Arc<dyn Runtime>> {
+pub(super) async fn engine(
+    layout: &Layout,
+    settings: &Settings,
+    patience: Duration,
+) -> Result<Arc<dyn Runtime>> {
     let docker_host = settings.stored.docker_host.as_deref();
     let runtime = runtime::open(settings.runtime, docker_host)?;
     match runtime::ready(runtime.as_ref(), patience).await {
-        Ok(()) => Ok(runtime),
+        // An engine that was still starting could not list its containers before.
+        Ok(()) => Search::new(layout, settings)?
+            .refuse()
+            .await
+            .map(|()| runtime),
         Err(error) => bail!(
             "the container engine is unavailable ({error}): install or start Docker and try again, \
              or use --runtime process to run tasks as plain processes"

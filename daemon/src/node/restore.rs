@@ -1,6 +1,6 @@
 //! Restores a node from its files.
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 use swarmlet_agent::runtime;
 use swarmlet_proto::identity::Identity;
 use swarmlet_proto::transport::IdentityStore;
@@ -11,6 +11,7 @@ use super::manager::{listen, open_manager, serve_manager};
 use super::{Node, Parts, voter};
 use crate::advertise::restart::interface_of;
 use crate::balancer::Balancer;
+use crate::failure::DaemonFailure;
 use crate::layout::Layout;
 use crate::record::NodeRecord;
 use crate::settings::Settings;
@@ -23,8 +24,11 @@ impl Node {
         record: NodeRecord,
         balancer: Option<Balancer>,
     ) -> Result<Self> {
-        let identity = Identity::load(&layout.certificates())?
-            .context("the node's certificate is missing: restore it, or remove the node's data and join again")?;
+        let identity = Identity::load(&layout.certificates())?.ok_or_else(|| {
+            let file = layout.certificates().join("node.pem");
+            let problem = format!("the node's certificate {} is missing", file.display());
+            DaemonFailure::damaged(layout, &file, problem)
+        })?;
         let record = NodeRecord {
             interface: interface_of(record.advertise.ip()).or(record.interface),
             settings: settings.stored.listening_for(record.advertise.ip()),

@@ -2,6 +2,7 @@
 //! that keeps one set.
 
 mod client;
+mod damaged_files;
 mod doubts;
 mod failures;
 mod loads;

@@ -15,11 +15,8 @@ use swarmlet_proto::format::NewerFormat;
 pub enum RaftError {
     /// A Raft file was changed by another program, or lost data.
     ///
-    /// Continuing would drop acknowledged writes, so there is no automatic repair.
-    #[error(
-        "the Raft data in {path} is damaged: {reason}; restore the data directory from a backup of this node, \
-         or remove this manager from another one and join it again with an empty data directory"
-    )]
+    /// Continuing would drop acknowledged writes, so there is no automatic repair. The daemon adds the advice.
+    #[error("the Raft data in {path} is damaged: {reason}")]
     Damaged {
         /// The damaged file.
         path: PathBuf,
@@ -35,10 +32,7 @@ pub enum RaftError {
         format: NewerFormat,
     },
     /// This node has been a manager before, but its log is missing.
-    #[error(
-        "the Raft log {path} is missing although this node has been a manager before; restore the data \
-         directory, or remove this manager from another one and join it again with an empty data directory"
-    )]
+    #[error("the Raft log {path} is missing although this node has been a manager before")]
     Missing {
         /// The expected path of the log.
         path: PathBuf,
@@ -53,8 +47,7 @@ pub enum RaftError {
     },
     /// The directory is a copy: the original manager runs on another host.
     #[error(
-        "manager {raft_id} runs at {original}, and this host ({copy}) has a copy of its state directory: \
-         delete {dir} here, then run `swarmlet join`"
+        "manager {raft_id} runs at {original}, and this host ({copy}) has a copy of its state directory in {dir}"
     )]
     Duplicate {
         /// The Raft number of both managers.

@@ -24,6 +24,7 @@
 //! - A leader never removes itself from the voters. It transfers its leadership first ([`handover`]).
 //! - A leader with a full disk hands over. If no manager can write, each one knows whose disks are full ([`full_disks`]).
 //! - A manager does not participate while another manager with the same number runs elsewhere ([`duplicate`]).
+//! - A manager does not follow a leader that lacks entries which it has applied ([`lost_entries`]).
 //! - Slow links and processors make the time limits longer, and cause no election ([`slack`], [`replication`]).
 //! - No manager leads after its start without an election. Current reads ([`Raft::linearizable`]) always ask a
 //!   quorum.
@@ -42,6 +43,7 @@ mod handover;
 mod incarnation;
 mod leadership;
 mod log;
+mod lost_entries;
 mod machine;
 mod members;
 mod network;
@@ -126,6 +128,7 @@ struct Inner {
     batcher: Batcher,
     members: Members,
     marks: Marks,
+    lost: lost_entries::LostEntries,
     events: Events,
     comparison: Comparison,
     space: Arc<FreeSpace>,
@@ -429,15 +432,7 @@ impl Raft {
     }
 
     fn receiver(&self) -> RaftService {
-        RaftService::new(
-            self.inner.raft_id,
-            self.inner.consensus.clone(),
-            self.inner.voter.clone(),
-            Arc::clone(&self.inner.incarnation),
-            Arc::clone(&self.inner.space),
-            Arc::clone(&self.inner.time),
-            self.inner.marks.clone(),
-        )
+        RaftService::new(&self.inner)
     }
 
     /// Resolves with the reason once this replica has stopped permanently, because its storage failed or an entry

@@ -98,6 +98,7 @@ impl Raft {
             batcher,
             members: Members::new(hand_over),
             marks: marks.clone(),
+            lost: Default::default(),
             events,
             comparison: Comparison {
                 raft_id,

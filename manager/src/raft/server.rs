@@ -19,6 +19,7 @@ use super::election::Voter;
 use super::error::ProposeError;
 use super::fingerprint::Marks;
 use super::incarnation::Incarnation;
+use super::lost_entries::LostEntries;
 use super::peer_disks;
 use super::time::Time;
 use super::types::{Consensus, TypeConfig};
@@ -40,26 +41,20 @@ pub struct RaftService {
     space: Arc<FreeSpace>,
     time: Arc<Time>,
     marks: Marks,
+    lost: LostEntries,
 }
 
 impl RaftService {
-    pub(crate) fn new(
-        raft_id: u64,
-        raft: Consensus,
-        voter: Voter,
-        incarnation: Arc<Incarnation>,
-        space: Arc<FreeSpace>,
-        time: Arc<Time>,
-        marks: Marks,
-    ) -> Self {
+    pub(super) fn new(inner: &super::Inner) -> Self {
         Self {
-            raft_id,
-            raft,
-            voter,
-            incarnation,
-            space,
-            time,
-            marks,
+            raft_id: inner.raft_id,
+            raft: inner.consensus.clone(),
+            voter: inner.voter.clone(),
+            incarnation: Arc::clone(&inner.incarnation),
+            space: Arc::clone(&inner.space),
+            time: Arc::clone(&inner.time),
+            marks: inner.marks.clone(),
+            lost: inner.lost.clone(),
         }
     }
 
@@ -144,6 +139,8 @@ impl v1::raft_server::Raft for RaftService {
             ..
         } = *request.get_ref();
         let message: Append = self.decode(&request)?;
+        self.lost.examine(&self.raft, &message);
+        self.lost.check()?;
         self.voter.disks().hear_full(request.metadata());
         self.voter.slack().hear(Duration::from_millis(slack_ms));
         if let Some(time) = time {
@@ -197,6 +194,7 @@ impl v1::raft_server::Raft for RaftService {
         request: Request<v1::RaftMessage>,
     ) -> Result<Response<v1::RaftMessage>, Status> {
         let chunk: wire::Chunk = self.decode(&request)?;
+        self.lost.check()?;
         if let Err(full) = self.space.for_replication().await {
             return Err(self.refusal(&full));
         }

@@ -198,10 +198,7 @@ mod tests {
             );
             let text = error.to_string();
             assert!(text.contains(path.to_str().unwrap()), "{what}: {text}");
-            assert!(
-                text.contains("restore the data directory"),
-                "{what}: {text}"
-            );
+            assert!(text.contains("is damaged"), "{what}: {text}");
         };
         for at in 0..written.len() {
             refused(&written[..at], format!("cut off after {at} bytes"));

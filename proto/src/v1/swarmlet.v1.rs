@@ -10174,6 +10174,9 @@ pub struct LeaveResponse {
     /// The local volumes of the tasks that the node had. Their data stays in its engine.
     #[prost(string, repeated, tag = "180")]
     pub volumes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Sentences that say what was done about earlier nodes of the host.
+    #[prost(string, repeated, tag = "570")]
+    pub notes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DiagnoseRequest {}

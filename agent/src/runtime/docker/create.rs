@@ -191,6 +191,10 @@ fn labels(
     let own = [
         (label::CLUSTER, scope.cluster.to_string()),
         (label::NODE, scope.node.to_string()),
+        (
+            label::DIRECTORY,
+            super::other_nodes::directory(scope).display().to_string(),
+        ),
         (label::SERVICE, task.service.to_string()),
         (label::SERVICE_NAME, task.service_name.clone()),
         (label::TASK, task.id.to_string()),

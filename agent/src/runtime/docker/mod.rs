@@ -36,6 +36,7 @@ mod network;
 mod observe;
 mod older_mounts;
 mod options;
+mod other_nodes;
 mod pulls;
 mod read_ahead;
 mod recent;
@@ -80,6 +81,7 @@ use self::directories::Directories;
 use self::identity::Identities;
 use self::inspect::Requests;
 use self::kills::Kills;
+pub use self::other_nodes::NodeContainer;
 use self::pulls::Pulls;
 use self::recent::Recent;
 use self::rotation::Unlimited;
@@ -107,6 +109,8 @@ const PING_DEADLINE: Duration = Duration::from_secs(2);
 mod label {
     pub(super) const CLUSTER: &str = "swarmlet.cluster.id";
     pub(super) const NODE: &str = "swarmlet.node.id";
+    /// Tells an earlier node from another node of the same machine; see [`other_nodes`](super::other_nodes).
+    pub(super) const DIRECTORY: &str = "swarmlet.node.directory";
     pub(super) const SERVICE: &str = "swarmlet.service.id";
     pub(super) const SERVICE_NAME: &str = "swarmlet.service.name";
     pub(super) const TASK: &str = "swarmlet.task.id";

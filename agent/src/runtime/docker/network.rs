@@ -177,7 +177,10 @@ impl DockerRuntime {
         Ok(())
     }
 
-    async fn networks_with(&self, labels: Vec<String>) -> Result<Vec<Network>, RuntimeError> {
+    pub(super) async fn networks_with(
+        &self,
+        labels: Vec<String>,
+    ) -> Result<Vec<Network>, RuntimeError> {
         let options = ListNetworksOptionsBuilder::new()
             .filters(&HashMap::from([("label", labels)]))
             .build();
@@ -186,7 +189,7 @@ impl DockerRuntime {
         self.call(CALL_DEADLINE, call).await?.value()
     }
 
-    async fn remove_network(&self, name: &str) -> Result<(), RuntimeError> {
+    pub(super) async fn remove_network(&self, name: &str) -> Result<(), RuntimeError> {
         let client = self.client(CALL_DEADLINE)?;
         match self
             .call(CALL_DEADLINE, client.remove_network(name))

@@ -91,6 +91,7 @@ impl DockerRuntime {
         ports: &[TaskPort],
         main: Option<&Container>,
     ) -> Result<Creation, RuntimeError> {
+        self.wait_for_earlier_nodes(scope, task).await?;
         self.wait_for_docker_swarm(scope, task).await?;
         self.provide_volumes(scope, task).await?;
         self.ensure_networks(scope, task).await?;

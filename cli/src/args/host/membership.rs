@@ -164,7 +164,11 @@ pub(crate) struct JoinArgs {
 /// `swarmlet leave`.
 #[derive(Debug, Args)]
 pub(crate) struct LeaveArgs {
-    /// Let a manager leave even if the cluster loses its quorum or its state
+    /// Let a manager leave even if the cluster loses its quorum or its state; also works without a daemon, and stops what
+    /// an earlier node has left running
     #[arg(short, long)]
     pub(crate) force: bool,
+    /// Leave only if the node's files are damaged or gone, or if the cluster has removed the node
+    #[arg(long, requires = "force")]
+    pub(crate) if_broken: bool,
 }

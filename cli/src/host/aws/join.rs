@@ -89,10 +89,16 @@ pub(in crate::host) async fn run(name: &ClusterName, args: &JoinArgs, socket: &P
     recover::check_bucket("--restore-from", args.restore_from.as_ref())?;
     recover::check_bucket("--backup-to", args.backup_to.as_ref())?;
     let (client, _) = start::ensure(socket, &args.daemon).await?;
-    // A host that was restored from a backup still has to complete its launch hook.
-    if client.info().await?.state != "inactive"
-        && !manages(&client, aws, name).await.is_ok_and(|does| does)
-    {
+    let info = client.info().await?;
+    if info.state == "inactive" {
+        // Further attempts would not help, and a restore would keep other hosts waiting.
+        let layout = swarmlet_daemon::Layout::new(info.data_dir.into());
+        let settings = args.daemon.clone().settings()?;
+        swarmlet_daemon::earlier_node::Search::new(&layout, &settings)?
+            .refuse()
+            .await?;
+    } else if !manages(&client, aws, name).await.is_ok_and(|does| does) {
+        // A host that was restored from a backup continues, because it still has to complete its launch hook.
         bail!(swarmlet_daemon::ACTIVE);
     }
     let mut joiner = Joiner {
@@ -122,7 +128,7 @@ pub(in crate::host) async fn run(name: &ClusterName, args: &JoinArgs, socket: &P
             Err(error) => format!("{error:#}"),
         };
         if begun.elapsed() + pause > args.wait_timeout {
-            let rest = joiner.offered.map_or("", |_| "; to discard the empty cluster that this host created, run `swarmlet leave --force`");
+            let rest = joiner.offered.map_or("", |_| "; if the cluster that this host created still has no services and no other nodes, discard it with `swarmlet leave --force`");
             bail!(
                 "cannot join the cluster {name} within {}: {reason}{rest}",
                 shown_duration(args.wait_timeout)
@@ -371,11 +377,11 @@ impl Joiner<'_> {
         if terminated == all {
             return Some(anyhow!(
                 "all its managers were terminated: to restore the services on one host, run `swarmlet cluster \
-                 restore`; to start with an empty cluster, run `aws ssm delete-parameter --name {}`",
+                 restore`; only if no host has restored them, to start with an empty cluster, run `aws ssm delete-parameter --name {}`",
                 self.name.parameter()
             ));
         }
-        (terminated * 2 >= all).then(|| anyhow!("{terminated} of its {all} managers were terminated: on a remaining manager, run `swarmlet init \
+        (terminated * 2 >= all).then(|| anyhow!("{terminated} of its {all} managers were terminated: on the remaining manager with the highest AppliedIndex, run `swarmlet init \
              --force-new-cluster`"))
     }
 }

@@ -12,6 +12,8 @@ use swarmlet_network::kernel::{FILE_SYSTEM, installed};
 use super::{Case, Finding};
 use crate::host::docker_swarm::DockerSwarm;
 
+pub(super) const RELAY_PORT: &str = "relay port";
+
 /// Descriptors that a busy node needs: two for each forwarded connection.
 const DESCRIPTORS: u64 = 65_536;
 
@@ -64,7 +66,7 @@ pub(super) fn look(case: &Case, daemon_runs: bool) -> Vec<Finding> {
         // A host with several addresses chooses one when it joins.
         let own = own.map_or(stored.listen.ip(), |own| own.ip());
         if case.record.is_none() && supports_networks(case.settings.runtime, own).is_ok() {
-            findings.push(port("relay port", stored.relay, "--relay-addr"));
+            findings.push(port(RELAY_PORT, stored.relay, "--relay-addr"));
         }
     }
     findings

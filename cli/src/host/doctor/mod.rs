@@ -18,7 +18,8 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use anyhow::Result;
-use swarmlet_daemon::{Layout, NodeRecord, Settings, advertise, exposure};
+use swarmlet_daemon::earlier_node::{self, Search};
+use swarmlet_daemon::{DaemonFailure, Layout, NodeRecord, Settings, advertise, exposure};
 
 use crate::args::host::DoctorArgs;
 use crate::output::finding::{Finding, Level, report};
@@ -59,6 +60,9 @@ pub(crate) async fn run(args: DoctorArgs, socket: &Path) -> Result<ExitCode> {
     let answer = node::ask(socket).await;
     // The node of a running daemon is the one to check, wherever its files are.
     let data_dir = answer.as_ref().and_then(|answer| answer.data_dir.clone());
+    let data_dir = data_dir
+        .or_else(|| args.daemon.data_dir.clone())
+        .or_else(|| super::leave::installed_data_dir(socket));
     let layout = data_dir.map_or_else(|| args.daemon.layout(), Layout::new);
     // An unreadable record is reported as a separate finding below.
     let record = layout.load().unwrap_or_default();
@@ -72,7 +76,13 @@ pub(crate) async fn run(args: DoctorArgs, socket: &Path) -> Result<ExitCode> {
         layout,
         advertise: args.advertise_addr.unwrap_or_default(),
     };
+    let earlier = earlier_nodes(&case).await;
     let mut findings = host::look(&case, answer.is_some());
+    if earlier.is_some() || case.layout.load().is_err() {
+        // The old balancer has this port, and stopping only that process would leave the containers running.
+        findings.retain(|finding| finding.subject != host::RELAY_PORT);
+    }
+    findings.extend(earlier);
     if args.join.is_empty() {
         findings.extend(address(&case));
     }
@@ -80,11 +90,33 @@ pub(crate) async fn run(args: DoctorArgs, socket: &Path) -> Result<ExitCode> {
     let (instance, backups) = tokio::join!(aws::look(&case), aws::backups(&case, socket));
     findings.extend(instance.into_iter().chain(backups.unwrap_or_default()));
     findings.extend(match answer {
-        Some(answer) => answer.findings,
+        // A daemon that cannot start answers for a moment at each attempt.
+        Some(answer) => DaemonFailure::last(&case.layout)
+            .map_or(answer.findings, |failure| vec![node::failed(failure)]),
         None => node::absent(&case, socket).await,
     });
     findings.extend(joining::look(&case, &args.join, token.as_ref()).await);
     report(&findings, args.format)
+}
+
+/// Names what earlier nodes have left running. A node with damaged files has another finding.
+async fn earlier_nodes(case: &Case) -> Option<Finding> {
+    let record = case.layout.load().ok()?;
+    let mut found = Search::new(&case.layout, &case.settings).ok()?.find().await;
+    let remedy = if record.is_some() {
+        found.exclude(&case.layout.node_id()?);
+        let ids = found
+            .containers
+            .iter()
+            .map(|container| format!(" {:.12}", container.id));
+        format!(
+            "to stop them and keep all volumes, on that host run `docker stop{}`",
+            String::from_iter(ids)
+        )
+    } else {
+        earlier_node::REMEDY.to_owned()
+    };
+    (!found.is_empty()).then(|| Finding::problem("earlier node", found.problem(), remedy))
 }
 
 /// Checks the address of the command line, or else that of the node.

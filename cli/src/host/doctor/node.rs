@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use swarmlet_core::model::{Impairment, Node, NodeId, NodeProblem, ProblemKind};
 use swarmlet_core::{diagnosis, findings};
+use swarmlet_daemon::DaemonFailure;
 use swarmlet_proto::v1;
 use tokio::time::{sleep, timeout};
 
@@ -110,6 +111,9 @@ pub(super) async fn absent(case: &Case, socket: &Path) -> Vec<Finding> {
             let found = "not running, and this host is not part of a swarm";
             return vec![Finding::ok(DAEMON, found)];
         }
+        if let Some(failure) = DaemonFailure::last(&case.layout) {
+            return vec![failed(failure)];
+        }
         return vec![Finding::problem(
             DAEMON,
             format!(
@@ -127,12 +131,20 @@ pub(super) async fn absent(case: &Case, socket: &Path) -> Vec<Finding> {
     vec![if denied {
         Finding::warning(DAEMON, found, "run the command as root")
     } else {
-        Finding::problem(
-            DAEMON,
-            found,
-            "restore the file, or join again; tasks continue to run meanwhile",
-        )
+        failed(DaemonFailure::of(&case.layout, &error))
     }]
+}
+
+/// Repeats why the daemon has ended.
+pub(super) fn failed(failure: DaemonFailure) -> Finding {
+    let restart = "fix the cause, and start the daemon (systemctl start swarmlet, or `swarmlet daemon`); tasks continue \
+                   to run meanwhile";
+    let found = format!("not running; {}", failure.problem);
+    Finding::problem(
+        DAEMON,
+        found,
+        failure.recovery.as_deref().unwrap_or(restart),
+    )
 }
 
 /// Checks a node of a cluster.
@@ -274,8 +286,8 @@ fn expelled(reason: &str) -> Finding {
     Finding::problem(
         "node",
         reason,
-        "on this host, run `swarmlet leave --force`; join the cluster again; to print the join command on a manager, \
-         run `swarmlet join-token worker`",
+        "on this host, run `swarmlet leave --force --if-broken`; join the cluster again; to print the join command on a \
+         manager, run `swarmlet join-token worker`",
     )
 }
 
@@ -293,7 +305,8 @@ fn no_leader() -> Finding {
         "quorum",
         "this manager cannot find a leader, so it accepts no changes; tasks continue to run",
         "start or reconnect managers until more than half of them can reach each other; if the others are permanently \
-         lost, choose one manager and run `swarmlet init --force-new-cluster`",
+         lost, accept the loss of changes that only they had, and on the manager with the highest AppliedIndex in \
+         `swarmlet info --format json` run `swarmlet init --force-new-cluster`",
     )
 }
 

@@ -116,7 +116,7 @@ pub(crate) async fn uninstall(args: &UninstallArgs) -> Result<()> {
         systemd::run(&["--quiet", "disable", "--now", systemd::UNIT])?;
     }
     // A process that cannot be stopped must not prevent the removal of the rest.
-    match halt::halt(&layout).await {
+    match halt_all(&layout).await {
         Ok(halted) => print(&halted.to_string())?,
         Err(error) => eprintln!("WARNING: the node was not stopped completely: {error:#}"),
     }
@@ -147,9 +147,23 @@ pub(crate) async fn uninstall(args: &UninstallArgs) -> Result<()> {
 /// Something could not be stopped.
 pub(crate) async fn halt() -> Result<()> {
     need_root("halt")?;
-    let halted: Halted = halt::halt(&layout(&Files::of_this_machine())?).await?;
+    let halted: Halted = halt_all(&layout(&Files::of_this_machine())?).await?;
     print(&halted.to_string())?;
     Ok(())
+}
+
+/// Also stops a node whose files are damaged or gone. Otherwise its tasks would outlive the program.
+async fn halt_all(layout: &Layout) -> Result<Halted> {
+    if matches!(layout.load(), Ok(Some(_))) && layout.node_id().is_some() {
+        return halt::halt(layout).await;
+    }
+    let halted = halt::halt(layout).await;
+    // Fails if the daemon is still running. Other errors come from the files, which the search does not need.
+    halt::stop_daemon(layout).await?;
+    if let Some(note) = super::leave::search(layout)?.stop().await?.note() {
+        print(&format!("{note}\n"))?;
+    }
+    Ok(halted.unwrap_or_default())
 }
 
 /// The data directory of the installed daemon.

@@ -89,10 +89,7 @@ impl Log {
                 let path = LogStore::path(self.dir.path());
                 assert!(matches!(error, RaftError::Damaged { .. }), "{what}: {text}");
                 assert!(text.contains(path.to_str().unwrap()), "{what}: {text}");
-                assert!(
-                    text.contains("restore the data directory"),
-                    "{what}: {text}"
-                );
+                assert!(text.contains("is damaged"), "{what}: {text}");
                 false
             }
         }

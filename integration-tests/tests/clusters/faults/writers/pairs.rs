@@ -294,6 +294,11 @@ fn a_host_that_joins_again_without_its_state_does_not_release_the_successor() ->
     first
         .run("mv", &[&state, &format!("{state}.lost")])?
         .success()?;
+    ensure!(cluster.join(first, "worker").is_err());
+    // With another name, the container no longer counts as a task, and the host can join.
+    first
+        .docker(&["rename", &log.turns()?[0], "renamed"])?
+        .success()?;
     cluster.join(first, "worker")?;
     cluster.wait_for_task(
         "w",
