@@ -5,7 +5,7 @@ use swarmlet_core::model::{
 use super::*;
 use crate::network::listening::Place;
 use crate::worker::fake::task;
-use crate::worker::task_state::Outcome;
+use crate::worker::task_state::{Outcome, Step};
 
 const NOW: Timestamp = Timestamp(1_000);
 
@@ -294,4 +294,24 @@ fn a_kill_for_memory_and_a_later_exit_are_two_facts() {
     assert_eq!(ended(3, None), later);
     let killed = "task: non-zero exit (137): out of memory";
     assert_eq!(ended(137, Some("out of memory")), killed);
+}
+
+#[test]
+fn a_container_that_has_never_run_may_be_replaced() {
+    for has_rebooted in [false, true] {
+        let mut entry = Entry::assigned(published(), NOW);
+        entry.advance(TaskState::Starting, "starting", None, NOW);
+        find(&mut entry, ContainerState::Created, 0, 1);
+        if has_rebooted {
+            entry = Entry::assigned(entry.to_keep().unwrap(), NOW);
+        }
+        entry.look = false;
+        entry.finished(Outcome::Found(None), NOW);
+        assert_eq!(stands(&entry), (TaskState::Starting, false, false, None));
+        assert_eq!(entry.next(), Some(Step::Prepare));
+
+        find(&mut entry, RUNS, 0, 2);
+        entry.finished(Outcome::Found(None), NOW);
+        assert_eq!(entry.status.state, TaskState::Failed);
+    }
 }

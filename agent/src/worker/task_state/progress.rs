@@ -139,6 +139,13 @@ impl Entry {
             self.container = Some(container);
             return;
         }
+        // The next start replaces a container that has never run, for example after a crash of the engine. If the status
+        // named that container, its removal would fail the task.
+        if container.state == ContainerState::Created {
+            self.status.container = None;
+            self.container = Some(container);
+            return;
+        }
         let ejected = self.is_ejected();
         let memory_kill = self.memory_kill(&container, now);
         let before = self.status.container.take();
