@@ -373,6 +373,11 @@ pub enum Command {
         /// The service.
         id: ServiceId,
     },
+    /// Removes a service, and [retains](crate::model::Service::is_retained) its record. It needs schema 5.
+    RemoveAndRetainService {
+        /// The service.
+        id: ServiceId,
+    },
     /// Deletes a service that has no tasks left.
     DeleteService {
         /// The service.

@@ -62,13 +62,13 @@ pub use observe::{
     condition, events, exec, findings, logs, notifications, selftest, usage, viewer,
 };
 pub use rollout::{
-    admission, defaults, deployment, difference, edit, plan, release, secret_variables, verdict,
+    admission, defaults, deployment, difference, edit, plan, release, safe_rollback,
+    secret_variables, verdict,
 };
 pub use round::next_deadline;
-use tasks::removal;
 pub use tasks::{
-    assignment, autoscale, aws_roles, check, drain, one_off, orchestrator, rebalance, rerun,
-    restart_policy, scheduler, triggers,
+    assignment, autoscale, aws_roles, check, drain, one_off, orchestrator, rebalance, removal,
+    rerun, restart_policy, scheduler, triggers,
 };
 use traffic::handover;
 pub use traffic::{

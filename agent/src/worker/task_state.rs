@@ -119,7 +119,7 @@ impl Entry {
             still_runs: false,
             seen: false,
             suspect: false,
-            attempt: 0,
+            attempt: task.status.restarts(),
             evidence: SuccessorEvidence::Missing,
             is_held: false,
             checked: None,

@@ -230,6 +230,9 @@ pub(crate) struct StackRollbackArgs {
     /// deployment before it.
     #[arg(long, value_name = "N", help_heading = "History")]
     pub(crate) to: Option<u32>,
+    /// Roll back only if the latest change has failed; safe to repeat
+    #[arg(long, conflicts_with = "to", help_heading = "History")]
+    pub(crate) if_failed: bool,
     /// Description for `stack history` [default: the earlier deployment's]
     #[arg(short, long, value_name = "TEXT", help_heading = "History")]
     pub(crate) message: Option<String>,

@@ -230,6 +230,9 @@ pub(crate) fn tasks_by_slot(
                     "new"
                 });
             }
+            if service.spec.mode.is_job() || task.status.state == TaskState::Complete {
+                problems::add_starts(&mut row.error, task);
+            }
             if task.desired == TaskState::Running && service.spec.mode.is_job() {
                 // The task must run to completion, not run forever.
                 row.desired_state = title(&TaskState::Complete.to_string());

@@ -1,6 +1,6 @@
 //! What needs attention: the findings of `doctor`, and the latest deployment of each stack.
 
-use swarmlet_core::model::DeploymentState;
+use swarmlet_core::model::{Deployment, DeploymentState};
 use swarmlet_proto::v1::FindingLevel;
 
 use super::feed::Lists;
@@ -54,6 +54,7 @@ pub(crate) fn all(lists: &Lists) -> Vec<Problem> {
             one.stack, one.number, one.state
         );
         let (level, text, remedy) = match (&one.failure, one.state) {
+            (Some(failure), _) if is_restored_since(lists, one, &failure.service) => return None,
             (Some(failure), _) => (
                 Level::Bad,
                 format!("{text}: {}", failure.reason),
@@ -81,4 +82,12 @@ pub(crate) fn all(lists: &Lists) -> Vec<Problem> {
     );
     all.sort_by_key(|problem| (!problem.is_outage, problem.level));
     all
+}
+
+/// Whether a restore has outdated the failure of a service, with its advice. The service's condition has the current one.
+fn is_restored_since(lists: &Lists, deployment: &Deployment, name: &str) -> bool {
+    let services = lists.services.iter();
+    let named = services.filter(|service| service.spec.name == name);
+    let mut restores = named.flat_map(|service| &service.restored_volumes);
+    restores.any(|restore| Some(restore.at) > deployment.ended_at)
 }

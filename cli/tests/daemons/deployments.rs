@@ -165,10 +165,13 @@ fn a_failed_migration_runs_again_and_a_rollback_does_not_run_it() {
     fs::remove_file(&fixed).unwrap();
     assert_has(
         &shop.stack(1, "deploy").stderr,
-        &["To roll back to deployment 3, run `swarmlet stack rollback shop`"],
+        &["To roll back to deployment 3, run `swarmlet stack rollback --if-failed shop`"],
     );
     assert_eq!(version(), "1\n");
-    shop.stack(0, "rollback");
+    shop.stack(0, "rollback --if-failed");
+    for again in ["rollback --if-failed", "rollback --if-failed --dry-run"] {
+        assert_has(&shop.stack(0, again).stderr, &["nothing is rolled back"]);
+    }
     assert_eq!(version(), "1\n");
     assert_eq!(fs::read_to_string(&runs).unwrap(), "1\n1\n2\n");
     assert_eq!(
@@ -181,6 +184,32 @@ fn a_failed_migration_runs_again_and_a_rollback_does_not_run_it() {
             "succeeded"
         ]
     );
+}
+
+#[test]
+fn removing_a_step_fails_its_deployment() {
+    let shop = Shop::new(1);
+    let runs = shop.path("runs");
+    let step = format!(
+        "pre_start: [{{command: ['-c', 'echo >> {}; exec sleep 600']}}]",
+        runs.display()
+    );
+    shop.write(
+        &[("web", &format!("{}, {step}", script("exec sleep 600")))],
+        "",
+    );
+    shop.stack(0, "deploy --detach");
+    wait_until("the step", || {
+        fs::metadata(&runs).map_err(|error| error.to_string())
+    });
+    shop.cluster
+        .ok(0, &["service", "rm", "shop_web-pre-start-1"]);
+    wait_until("the failure", || match shop.states() {
+        states if states == ["failed"] => Ok(()),
+        states => Err(format!("{states:?}")),
+    });
+    assert_has(&shop.history()[0].to_string(), &["step 1 was removed"]);
+    assert_eq!(fs::read_to_string(&runs).unwrap(), "\n");
 }
 
 #[test]

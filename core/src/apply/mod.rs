@@ -30,6 +30,7 @@ mod rebalance;
 mod rejection;
 mod release;
 mod restore;
+mod restored_volume;
 mod service;
 mod task;
 #[cfg(test)]
@@ -208,6 +209,7 @@ fn one(state: &mut State, change: Change, command: &Command) -> Outcome {
         } => rebalance::start(state, change, id, *expected, *moves),
         Command::EndRebalance { id } => rebalance::end(state, change, id),
         Command::RemoveService { id } => service::remove(state, change, id),
+        Command::RemoveAndRetainService { id } => service::remove_and_retain(state, change, id),
         Command::DeleteService { id } => service::delete(state, id),
 
         Command::StageChange {

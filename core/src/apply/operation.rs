@@ -119,6 +119,7 @@ fn hand_over(
         changed.extend(volume::give(state, change, name, target, identity));
         if operation.kind == OperationKind::Restore {
             volume::set_data(state, name, operation.data.unwrap_or(change.at));
+            changed.extend(super::restored_volume::note(state, change, name));
         }
     }
     Ok(changed)

@@ -61,6 +61,9 @@ pub(super) fn create(
         addresses: Vec::new(),
         waiting,
         removing: false,
+        is_retained: false,
+        restored_volumes: Vec::new(),
+        stack_rollback_version: None,
     };
     state.services.insert(id.clone(), Arc::new(service));
     state.set_addresses(id, addresses);
@@ -110,6 +113,13 @@ pub(super) fn remove(state: &mut State, change: Change, id: &ServiceId) -> Outco
         changed.extend(remove(state, change, job)?);
     }
     Ok(changed)
+}
+
+pub(super) fn remove_and_retain(state: &mut State, change: Change, id: &ServiceId) -> Outcome {
+    if let Some(service) = state.service_mut(id).filter(|service| !service.removing) {
+        service.is_retained = true;
+    }
+    remove(state, change, id)
 }
 
 pub(super) fn delete(state: &mut State, id: &ServiceId) -> Outcome {

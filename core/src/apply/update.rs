@@ -79,6 +79,12 @@ pub(super) fn deploy(
 pub(super) fn hasten(state: &mut State, change: Change, id: &ServiceId) -> Outcome {
     let changed = stop_waiting(state, change, id)?;
     release::skip(state, change, id);
+    if find(state, id)?.spec_version == change.index
+        && rules::is_in_force(state, rules::SERVICE_HISTORY)
+        && let Some(service) = state.service_mut(id)
+    {
+        service.stack_rollback_version = Some(change.index);
+    }
     let service = find(state, id)?;
     if service.version == change.index && !rules::kept_ports::undoes_success(state, service) {
         let kept_ports = rules::kept_ports::unopened(state, service, &service.spec.ports);

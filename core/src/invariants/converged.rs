@@ -20,6 +20,9 @@ use crate::state::State;
 /// The first difference found.
 pub fn check_converged(state: &State) -> Result<(), Violation> {
     for service in state.services() {
+        if crate::removal::keeps_record(state, service) {
+            continue;
+        }
         ensure(!service.removing, || {
             format!("service {} is still being removed", service.spec.name)
         })?;

@@ -152,7 +152,7 @@ pub use restoration::{LostVolume, Restoration, Returning};
 pub use route::PortRoute;
 pub use route_option::{OptionKind, RouteOption};
 pub use runnable::MAX_HOSTNAME;
-pub use service::{Rebalance, Service, ServiceSpec};
+pub use service::{Rebalance, RestoredVolume, Service, ServiceSpec};
 pub use setting_places::{Section, Setting};
 pub use settings::{
     CheckTiming, ContainerSettings, EndpointMode, EngineSettings, FailureAction, FailureRatio,

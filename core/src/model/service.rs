@@ -78,6 +78,26 @@ pub struct Service {
     pub failed_requests: FailedRequests,
     /// Whether the service is being removed: its tasks stop, and it is deleted after the last one.
     pub removing: bool,
+    /// Whether its record outlasts its removal while another service needs it: see [`removal`](crate::removal).
+    #[serde(skip)]
+    pub is_retained: bool,
+    /// The volumes that were restored while its version did not work.
+    #[serde(skip)]
+    pub restored_volumes: Vec<RestoredVolume>,
+    /// The latest [`spec_version`](Self::spec_version) that came from a rollback of its stack.
+    #[serde(skip)]
+    pub stack_rollback_version: Option<Version>,
+}
+
+/// A restore that may have changed the format of a service's data, as in a major upgrade of a database.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct RestoredVolume {
+    /// The name of the volume.
+    pub name: String,
+    /// When the restore ended.
+    pub at: Timestamp,
+    /// The images of earlier versions, which have only seen the replaced data.
+    pub earlier_images: Vec<String>,
 }
 
 impl Service {

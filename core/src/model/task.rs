@@ -321,6 +321,14 @@ impl TaskStatus {
     /// The message of a task that failed without ever being healthy, although it had at least
     /// [`DEFAULT_START_PERIOD`](super::HealthCheck::DEFAULT_START_PERIOD).
     pub const NEVER_HEALTHY: &str = "not healthy in time";
+
+    /// [`ContainerStatus::restarts`], or zero without a container.
+    #[must_use]
+    pub fn restarts(&self) -> u32 {
+        self.container
+            .as_ref()
+            .map_or(0, |container| container.restarts)
+    }
 }
 
 /// What the runtime reports about a task's container.
@@ -359,9 +367,16 @@ pub struct ContainerStatus {
     /// clock. The container may have continued.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub memory_kill: Option<Timestamp>,
+    /// How often the node has started the task again without a new task, for example after a restart of the engine.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub restarts: u32,
     /// The other containers of its task that have started.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub sidecars: Vec<SidecarStatus>,
+}
+
+fn is_zero<T: Default + PartialEq>(count: &T) -> bool {
+    *count == T::default()
 }
 
 impl ContainerStatus {

@@ -7,5 +7,6 @@ pub mod difference;
 pub mod edit;
 pub mod plan;
 pub mod release;
+pub mod safe_rollback;
 pub mod secret_variables;
 pub mod verdict;

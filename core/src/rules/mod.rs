@@ -46,6 +46,10 @@ pub(crate) const GATES: u32 = 3;
 /// The schema in which the records of volumes name their data and their last backup.
 pub(crate) const RECOVERY: u32 = 3;
 
+/// The schema in which services record restores and stack rollbacks, removed services can be retained, and tasks count
+/// their restarts in place.
+pub(crate) const SERVICE_HISTORY: u32 = 5;
+
 /// The schema in which stamps that agree end the doubt about a volume, and name its data.
 pub(crate) const AGREEING_STAMPS: u32 = 4;
 

@@ -434,6 +434,11 @@ pub fn without_early_facts(state: &State, status: &TaskStatus) -> TaskStatus {
             .iter_mut()
             .for_each(|sidecar| sidecar.volume_files = None);
     }
+    if let Some(container) = &mut status.container
+        && !crate::rules::is_in_force(state, crate::rules::SERVICE_HISTORY)
+    {
+        container.restarts = 0;
+    }
     if !crate::rules::is_in_force(state, SIDECAR_VOLUMES.schema) {
         let sidecars = status.container.iter_mut().flat_map(|it| &mut it.sidecars);
         sidecars.for_each(|it| it.has_image_volumes = false);

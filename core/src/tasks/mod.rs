@@ -8,7 +8,7 @@ pub mod drain;
 pub mod one_off;
 pub mod orchestrator;
 pub mod rebalance;
-pub(crate) mod removal;
+pub mod removal;
 pub mod rerun;
 pub mod restart_policy;
 pub mod scheduler;

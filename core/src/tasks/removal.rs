@@ -1,10 +1,65 @@
-//! Decides in which order services stop if they are removed together: dependants first.
+//! Decides how services are removed. If several are removed together, dependants stop first.
 //!
 //! Services that depend on each other stop at the same time. A task on a lost node is given up when its node is down.
 //! Only a single writer is awaited beyond that, while its host answers (`scheduler/writers.rs`).
+//!
+//! A *retained* service loses its tasks and its name like any removed one, but its record stays:
+//!
+//! | service | stays while | so that |
+//! |---|---|---|
+//! | a `pre_start` step that a user has removed | its version of the parent waits | the step fails, and does not start again |
+//! | the owner of a guard | another route relies on the guard | a stack's services can be removed in any order |
 
-use crate::model::{Service, Task};
+use crate::command::Command;
+use crate::model::{NAMESPACE_LABEL, Service, ServiceSpec, Task, is_of};
+use crate::one_off::steps;
 use crate::state::State;
+use crate::{endpoints, guards, rules};
+
+/// What a removal does about the routes that rely on the service's guards.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ReliantRoutes {
+    /// They prevent the removal.
+    Refuse,
+    /// Those of its own stack keep the guard, and all others prevent the removal.
+    KeepGuardInStack,
+    /// They become public.
+    Open,
+}
+
+/// The command for a user's removal of a service.
+///
+/// # Errors
+/// The message names a route that would become public.
+pub fn request(state: &State, service: &Service, routes: ReliantRoutes) -> Result<Command, String> {
+    let is_removed = |other: &Service| other.id == service.id;
+    let stack = service.spec.labels.get(NAMESPACE_LABEL);
+    let is_accepted = |other: &ServiceSpec| match routes {
+        ReliantRoutes::Refuse => false,
+        ReliantRoutes::KeepGuardInStack => stack.is_some_and(|stack| is_of(&other.labels, stack)),
+        ReliantRoutes::Open => true,
+    };
+    guards::check_removal(state.services(), &[], is_removed, is_accepted)?;
+    let keeps_guard = routes != ReliantRoutes::Open
+        && !guards::opened(state.services(), &[], is_removed).is_empty();
+    let id = service.id.clone();
+    if (keeps_guard || steps::is_awaited(state, service))
+        && rules::is_in_force(state, rules::SERVICE_HISTORY)
+    {
+        return Ok(Command::RemoveAndRetainService { id });
+    }
+    Ok(Command::RemoveService { id })
+}
+
+/// Whether the record of a removed service must stay, even without tasks.
+#[must_use]
+pub fn keeps_record(state: &State, service: &Service) -> bool {
+    let guards_route = || {
+        let served = endpoints::served(state.services());
+        served.iter().any(|(owner, _)| owner.id == service.id)
+    };
+    service.is_retained && (steps::is_awaited(state, service) || guards_route())
+}
 
 /// Whether a service that is being removed must keep its tasks and its names: another one that is being removed depends
 /// on it, directly or not, and still has live tasks.

@@ -6,6 +6,7 @@ mod damaged_files;
 mod doubts;
 mod failures;
 mod loads;
+mod major_upgrade;
 mod mistakes;
 mod releases;
 mod shop;

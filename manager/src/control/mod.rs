@@ -261,8 +261,8 @@ impl Control for ControlService {
         request: Request<v1::RemoveServiceRequest>,
     ) -> Answer<v1::RemoveServiceResponse> {
         let state = self.current().await?;
-        let id = ports::removable(&state, request.get_ref())?;
-        let version = self.propose(Command::RemoveService { id }).await?.0;
+        let command = ports::removal(&state, request.get_ref())?;
+        let version = self.propose(command).await?.0;
         Ok(Response::new(v1::RemoveServiceResponse { version }))
     }
 

@@ -1,10 +1,10 @@
 //! Checks and warnings about published ports.
 
+use swarmlet_core::command::Command;
 use swarmlet_core::guards;
-use swarmlet_core::model::{
-    FileKind, NAMESPACE_LABEL, PortSpec, Service, ServiceId, ServiceSpec, Timestamp, is_of,
-};
+use swarmlet_core::model::{FileKind, PortSpec, ServiceSpec, Timestamp};
 use swarmlet_core::redirects;
+use swarmlet_core::removal::{self, ReliantRoutes};
 use swarmlet_core::state::State;
 use swarmlet_proto::v1;
 use tonic::Status;
@@ -32,21 +32,21 @@ pub(super) fn check_secrets(
     certificates::check_secrets(state, &spec.name, stored, now)
 }
 
-/// The service of a request, unless its removal opens a route. Routes of its own stack do not count: Docker's client and
-/// that of version 0.3 remove a stack service by service, and do not say so.
-pub(super) fn removable(
+/// The command for a removal, unless that opens a route. Clients remove a stack service by service, and do not say so. They
+/// all name its services by their full identifiers.
+pub(super) fn removal(
     state: &State,
     request: &v1::RemoveServiceRequest,
-) -> Result<ServiceId, Status> {
+) -> Result<Command, Status> {
     let service = resolve::service(state, &request.id)?;
-    let stack = service.spec.labels.get(NAMESPACE_LABEL);
-    let is_removed = |other: &Service| other.id == service.id;
-    let may_open = |other: &ServiceSpec| {
-        request.allow_unguarded || stack.is_some_and(|stack| is_of(&other.labels, stack))
+    let routes = if request.allow_unguarded {
+        ReliantRoutes::Open
+    } else if request.id == service.id.as_str() {
+        ReliantRoutes::KeepGuardInStack
+    } else {
+        ReliantRoutes::Refuse
     };
-    guards::check_removal(state.services(), &[], is_removed, may_open)
-        .map_err(Status::failed_precondition)?;
-    Ok(service.id.clone())
+    removal::request(state, service, routes).map_err(Status::failed_precondition)
 }
 
 /// Warnings about who reaches the ports.

@@ -116,9 +116,19 @@ pub(super) fn check_rollback(
     service: &Service,
     request: &v1::RollbackServiceRequest,
 ) -> Result<Vec<String>, Status> {
+    let expected = request.expected;
+    if ![0, service.version.0].contains(&expected) {
+        return Err(Status::aborted(format!(
+            "update out of sequence: service {} has changed since version {expected}, so it was not rolled back: \
+             check its state with `swarmlet service ls`",
+            service.spec.name
+        )));
+    }
     let Some(previous) = &service.previous_spec else {
         return Ok(Vec::new());
     };
+    swarmlet_core::safe_rollback::check(state, service, previous)
+        .map_err(|conflict| Status::failed_precondition(conflict.to_string()))?;
     if !request.allow_data_loss {
         keep_data(state, previous, &[])?;
     }

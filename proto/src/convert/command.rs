@@ -187,6 +187,9 @@ impl From<&Command> for v1::Command {
             Command::RemoveService { id } => {
                 Kind::RemoveService(v1::RemoveService { id: id.to_string() })
             }
+            Command::RemoveAndRetainService { id } => {
+                Kind::RemoveAndRetainService(v1::RemoveService { id: id.to_string() })
+            }
             Command::DeleteService { id } => {
                 Kind::DeleteService(v1::DeleteService { id: id.to_string() })
             }
@@ -438,6 +441,9 @@ impl TryFrom<Kind> for Command {
                 spec: Box::new(required("spec", m.spec)?),
             },
             Kind::RemoveService(m) => Self::RemoveService {
+                id: service(&m.id)?,
+            },
+            Kind::RemoveAndRetainService(m) => Self::RemoveAndRetainService {
                 id: service(&m.id)?,
             },
             Kind::DeleteService(m) => Self::DeleteService {

@@ -94,6 +94,11 @@ const LATER: &[(u32, &Path)] = &[
     (3, &[4, 441]),
     (3, &[4, 442]),
     (3, &[901, 3, 440]),
+    // services.is_retained, restored_volumes and stack_rollback_version, and tasks.status.container.restarts
+    (5, &[4, 590]),
+    (5, &[4, 591]),
+    (5, &[4, 592]),
+    (5, &[5, 12, 5, 590]),
     // services.failed_requests
     (4, &[4, 520]),
     // operations

@@ -2,7 +2,7 @@
 
 use swarmlet_core::model::{
     Autoscale, Condition, Dependency, Gate, Milestone, Origins, PortSpec, Prerequisite, Rebalance,
-    Scaling, Service, ServiceMode, ServiceSpec, UpdateStatus,
+    RestoredVolume, Scaling, Service, ServiceMode, ServiceSpec, UpdateStatus,
 };
 
 use super::Malformed;
@@ -45,9 +45,11 @@ impl Field<v1::FormerPorts> for Vec<PortSpec> {
 
 record!(Service {
     id, version, spec, spec_version, removing, previous_spec, update_status, rebalance, addresses, waiting,
-    runs, scaling, gate, former_ports, prefers_start_first, failed_requests;
+    runs, scaling, gate, former_ports, prefers_start_first, failed_requests, is_retained, restored_volumes,
+    stack_rollback_version;
     created_at = created_at_ms, updated_at = updated_at_ms
 });
+record!(RestoredVolume { name, earlier_images; at = at_ms });
 record!(Rebalance { moves_left; started_at = started_at_ms });
 record!(Autoscale {
     min,
@@ -55,7 +57,14 @@ record!(Autoscale {
     cpu_percent
 });
 record!(Scaling { reason; at = at_ms });
-nested!(Autoscale, Scaling, PortSpec, Rebalance, UpdateStatus);
+nested!(
+    Autoscale,
+    RestoredVolume,
+    Scaling,
+    PortSpec,
+    Rebalance,
+    UpdateStatus
+);
 record!(ServiceSpec {
     name,
     labels,

@@ -116,6 +116,7 @@ record!(ContainerStatus {
     image_volumes,
     volume_files,
     sidecars,
+    restarts,
     probed;
     memory_kill = memory_kill_ms
 });

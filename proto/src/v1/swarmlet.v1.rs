@@ -2993,6 +2993,21 @@ pub struct Service {
     pub prefers_start_first: bool,
     #[prost(message, optional, tag = "520")]
     pub failed_requests: ::core::option::Option<FailedRequests>,
+    #[prost(bool, tag = "590")]
+    pub is_retained: bool,
+    #[prost(message, repeated, tag = "591")]
+    pub restored_volumes: ::prost::alloc::vec::Vec<RestoredVolume>,
+    #[prost(uint64, optional, tag = "592")]
+    pub stack_rollback_version: ::core::option::Option<u64>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RestoredVolume {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub at_ms: u64,
+    #[prost(string, repeated, tag = "3")]
+    pub earlier_images: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct FailedRequests {
@@ -3532,6 +3547,8 @@ pub struct ContainerStatus {
     /// When the node last noticed that a process was killed for lack of memory.
     #[prost(uint64, optional, tag = "7")]
     pub memory_kill_ms: ::core::option::Option<u64>,
+    #[prost(uint32, tag = "590")]
+    pub restarts: u32,
     /// The other containers of its task that have started.
     #[prost(message, repeated, tag = "300")]
     pub sidecars: ::prost::alloc::vec::Vec<SidecarStatus>,
@@ -12455,7 +12472,7 @@ pub struct Proposal {
 pub struct Command {
     #[prost(
         oneof = "command::Kind",
-        tags = "1, 2, 3, 160, 4, 620, 120, 230, 150, 460, 485, 151, 152, 459, 10, 11, 12, 13, 14, 15, 16, 40, 800, 801, 802, 400, 401, 450, 451, 452, 453, 500, 140, 141, 100, 101, 102, 700, 701, 20, 21, 22, 23, 24, 25, 26, 440, 441, 340, 380, 520, 803, 900, 901, 902, 903, 904, 30, 31, 32, 33, 34, 35, 36, 60, 61, 62, 63"
+        tags = "1, 2, 3, 160, 4, 620, 120, 230, 150, 460, 485, 151, 152, 459, 10, 11, 12, 13, 14, 15, 16, 40, 800, 801, 802, 400, 401, 450, 451, 452, 453, 500, 140, 141, 100, 101, 102, 700, 701, 20, 21, 22, 23, 590, 24, 25, 26, 440, 441, 340, 380, 520, 803, 900, 901, 902, 903, 904, 30, 31, 32, 33, 34, 35, 36, 60, 61, 62, 63"
     )]
     pub kind: ::core::option::Option<command::Kind>,
 }
@@ -12550,6 +12567,8 @@ pub mod command {
         RemoveService(super::RemoveService),
         #[prost(message, tag = "23")]
         DeleteService(super::DeleteService),
+        #[prost(message, tag = "590")]
+        RemoveAndRetainService(super::RemoveService),
         #[prost(message, tag = "24")]
         RollbackService(super::RollbackService),
         #[prost(message, tag = "25")]
@@ -14226,6 +14245,9 @@ pub struct ImageQuery {
     /// Answers that the client already has. The registries are not asked about these images again.
     #[prost(message, repeated, tag = "3")]
     pub answers: ::prost::alloc::vec::Vec<ImageAnswer>,
+    /// Whether a registry's failure refuses the change, instead of keeping the digest of an unchanged tag.
+    #[prost(bool, tag = "590")]
+    pub needs_current_digest: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ResolveImageRequest {

@@ -61,6 +61,7 @@ const fn variants() -> usize {
             | Command::CreateService { .. }
             | Command::UpdateService { .. }
             | Command::RemoveService { .. }
+            | Command::RemoveAndRetainService { .. }
             | Command::DeleteService { .. }
             | Command::RollbackService { .. }
             | Command::SetUpdateStatus { .. }
@@ -92,7 +93,7 @@ const fn variants() -> usize {
             | Command::KeepTask { .. } => {}
         }
     }
-    68
+    69
 }
 
 #[test]

@@ -315,3 +315,19 @@ fn a_container_that_has_never_run_may_be_replaced() {
         assert_eq!(entry.status.state, TaskState::Failed);
     }
 }
+
+#[test]
+fn a_second_start_outlasts_the_agent_and_the_task() {
+    let mut entry = Entry::assigned(published(), NOW);
+    find(&mut entry, ContainerState::Interrupted { code: 0 }, 0, 1);
+    entry.begin_again(NOW);
+    entry.finished(Outcome::Removed, NOW);
+    find(&mut entry, RUNS, 0, 2);
+    let mut entry = Entry::assigned(entry.to_keep().unwrap(), NOW);
+    let (code, reason) = (0, None);
+    find(&mut entry, ContainerState::Exited { code, reason }, 0, 3);
+    assert_eq!(
+        (entry.status.state, entry.status.restarts()),
+        (TaskState::Complete, 1)
+    );
+}

@@ -173,6 +173,7 @@ impl Entry {
             volume_files: container.volume_files.clone(),
             probed,
             memory_kill,
+            restarts: self.attempt,
             sidecars: Vec::new(),
         });
         self.status.ports.clone_from(&container.ports);

@@ -7,11 +7,12 @@ use anyhow::{Result, bail};
 use swarmlet_core::model::{
     Applied, AppliedAction, Deployment, DeploymentId, DeploymentState, Failure, PortRange, Protocol,
 };
+use swarmlet_core::safe_rollback;
 use swarmlet_core::verdict::{Report, ServedPort};
 use swarmlet_proto::v1;
 
 use crate::args::WaitFlags;
-use crate::client::Client;
+use crate::client::{Client, ClientError, call};
 use crate::commands::{certificate, guards};
 use crate::output::{print, title};
 use crate::progress::{self, Ended, Failed};
@@ -140,7 +141,7 @@ async fn roll_back(
     }))
 }
 
-/// Names the command that returns to the last success, if there is one and the failure is the latest deployment.
+/// Names the command that returns to the last success, if the failure is the latest deployment and no rollback.
 async fn way_back(failed: &Deployment, client: &Client) -> Option<String> {
     let stack = &failed.stack;
     let history = client.deployments(Some(stack)).await.ok()?;
@@ -149,12 +150,19 @@ async fn way_back(failed: &Deployment, client: &Client) -> Option<String> {
         .next_back()
         .filter(|latest| latest.id == failed.id)?;
     let good = history.rfind(|one| one.state == DeploymentState::Succeeded)?;
-    let is_tried = failed.restores == Some(good.number);
-    (!is_tried).then(|| {
-        format!(
-            "To roll back to deployment {}, run `swarmlet stack rollback {stack}`",
-            good.number
-        )
+    if failed.restores.is_some() {
+        return None;
+    }
+    let request = v1::RollbackStackRequest {
+        stack: stack.clone(),
+        to: Some(good.number),
+        ..v1::RollbackStackRequest::default()
+    };
+    // The leader refuses a rollback that does not fit the data of a volume.
+    let plan = call(client.control().plan_stack_rollback(request)).await;
+    (!matches!(plan, Err(ClientError::Refused(_)))).then(|| {
+        let command = safe_rollback::stack_command(stack);
+        format!("To roll back to deployment {}, run {command}", good.number)
     })
 }
 

@@ -4,13 +4,14 @@ use std::process::ExitCode;
 use std::time::Instant;
 
 use anyhow::{Result, bail};
+use swarmlet_core::safe_rollback::{self, StackFailure};
 use swarmlet_proto::clock::now;
 use swarmlet_proto::v1;
 
 use crate::args::{StackHistoryArgs, StackRollbackArgs};
 use crate::client::{Client, ClientError, call, repeat};
 use crate::commands::deploy::{self, outcome, provenance};
-use crate::commands::project::{existing, name};
+use crate::commands::project::{existing, name, services_of};
 use crate::commands::{plan, warn};
 use crate::output::{DeploymentRow, Style, list, print};
 
@@ -40,13 +41,31 @@ pub(super) async fn rollback(
 ) -> Result<ExitCode> {
     let own = provenance::of_command(began, args.message.as_deref(), client).await?;
     let id = deploy::new_id()?;
-    let request = v1::RollbackStackRequest {
+    let mut request = v1::RollbackStackRequest {
         id: id.to_string(),
         stack: name::given_or_local(args.stack.given())?,
         to: args.to,
         allow_data_loss: args.data_loss.allow_data_loss,
         start: Some(deploy::start(&own, &args.wait)),
     };
+    if args.if_failed {
+        let stack = &request.stack;
+        match failure(stack, client).await? {
+            StackFailure::Update(success) => request.to = success,
+            StackFailure::Rollback(target) => bail!(
+                "the rollback of stack {stack} to deployment {target} has already failed: deploy a corrected version"
+            ),
+            StackFailure::None => {
+                eprintln!(
+                    "The latest change of stack {stack} has not failed, so nothing is rolled back."
+                );
+                if args.plan.dry_run {
+                    return plan::report(v1::PlanResponse::default(), &args.plan);
+                }
+                return Ok(ExitCode::SUCCESS);
+            }
+        }
+    }
     if args.plan.dry_run {
         return match call(client.control().plan_stack_rollback(request)).await {
             Err(ClientError::Unsupported(_)) => bail!(
@@ -62,4 +81,13 @@ pub(super) async fn rollback(
     }
     provenance::check_message(&id, &own, client).await;
     outcome::follow(&id, &[], &args.wait, client).await
+}
+
+async fn failure(stack: &str, client: &Client) -> Result<StackFailure> {
+    let history = client.deployments(Some(stack)).await?.into_iter();
+    let history = Vec::from_iter(history.map(|(deployment, _)| deployment));
+    Ok(safe_rollback::stack_failure(
+        &history,
+        &services_of(client, stack).await?,
+    ))
 }

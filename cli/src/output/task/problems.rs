@@ -32,6 +32,15 @@ pub(super) fn of(task: &Task, node: Option<&Node>, now: Timestamp) -> Vec<String
         .collect()
 }
 
+/// Adds that a task may have done its work more than once.
+pub(super) fn add_starts(problems: &mut String, task: &Task) {
+    let starts = task.status.restarts().saturating_add(1);
+    if starts > 1 {
+        let separator = if problems.is_empty() { "" } else { "; " };
+        *problems = format!("{problems}{separator}started {starts} times");
+    }
+}
+
 /// A full disk under a mount of a task that runs, or may have failed for that reason.
 fn full_disk(task: &Task, node: &Node) -> Option<String> {
     let is_concerned = task.is_live() || task.status.state == TaskState::Failed;

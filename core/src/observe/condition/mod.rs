@@ -16,9 +16,9 @@ mod trouble;
 use std::fmt;
 
 use crate::model::{
-    ContainerStatus, NAMESPACE_LABEL, Node, NodeState, Service, Task, TaskState, Timestamp,
-    UpdateState,
+    ContainerStatus, Node, NodeState, Service, Task, TaskState, Timestamp, UpdateState,
 };
+use crate::safe_rollback;
 
 pub use counts::{Counts, at_once};
 
@@ -151,7 +151,12 @@ pub fn of<'a>(
     ServiceCondition {
         word,
         counts,
-        advice: advice(word, service, detail.as_deref().unwrap_or_default()),
+        advice: advice(
+            word,
+            service,
+            &seen.tasks,
+            detail.as_deref().unwrap_or_default(),
+        ),
         detail: detail.filter(|detail| !detail.is_empty()),
     }
 }
@@ -261,7 +266,10 @@ fn obstacle(seen: &Seen<'_>) -> Option<String> {
     starting.find_map(|task| Some(format!("{}: {}", task.name(), task.status.error.as_ref()?)))
 }
 
-fn advice(word: Word, service: &Service, detail: &str) -> Option<String> {
+fn advice(word: Word, service: &Service, tasks: &[&Task], detail: &str) -> Option<String> {
+    if let Some(finish) = safe_rollback::finish_advice(service, tasks) {
+        return Some(finish);
+    }
     let name = &service.spec.name;
     // The log of a service has only its main container.
     let names = service.spec.container_names();
@@ -278,14 +286,12 @@ fn advice(word: Word, service: &Service, detail: &str) -> Option<String> {
         }
         // The scheduler has named a better command.
         Word::NoNode if detail.contains("`swarmlet ") => return None,
-        Word::UpdatePaused if service.previous_spec.is_some() => {
-            let back = match service.spec.labels.get(NAMESPACE_LABEL) {
-                Some(stack) => format!("stack rollback {stack}"),
-                None => format!("service rollback {name}"),
-            };
-            format!("{logs}, then deploy a corrected version, or run `swarmlet {back}`")
+        Word::UpdatePaused => {
+            let back = safe_rollback::command_after_pause(service, tasks);
+            let back = back.map_or(String::new(), |command| format!(", or run {command}"));
+            format!("{logs}, then deploy a corrected version{back}")
         }
-        Word::UpdatePaused | Word::RollbackPaused | Word::Failed => {
+        Word::RollbackPaused | Word::Failed => {
             format!("{logs}, then deploy a corrected version")
         }
         Word::CrashLoop | Word::Unhealthy | Word::Restarting => logs,

@@ -295,7 +295,7 @@ fn advice_follows_the_cause() {
         (Word::NoNode, "no suitable node", Some("node inspect")),
         (Word::NoNode, "run `swarmlet volume move data NODE`", None),
     ] {
-        match (advice(word, service, detail), expected) {
+        match (advice(word, service, &[], detail), expected) {
             (Some(text), Some(part)) => assert!(text.contains(part), "{text}"),
             (text, _) => assert_eq!(text.as_deref(), expected),
         }

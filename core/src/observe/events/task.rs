@@ -18,6 +18,13 @@ pub(super) fn created(task: &Task, cause: &str) -> Draft {
 
 pub(super) fn changed(before: &Task, after: &Task, cause: &str) -> Vec<Draft> {
     let mut drafts: Vec<Draft> = step(before, after, cause).into_iter().collect();
+    let restarts = after.status.restarts();
+    if restarts > before.status.restarts() {
+        // One report may bring both the second start of a short job and its end.
+        drafts.retain(|draft| draft.action != Action::Start);
+        let draft = Draft::new(Action::Start).with("restarts", &restarts);
+        drafts.insert(0, draft.because("its node has started it again"));
+    }
     let kill = |task: &Task| task.status.container.as_ref()?.memory_kill;
     if kill(after).is_some() && kill(after) != kill(before) {
         // A kill comes after the start and before the end.
@@ -153,5 +160,27 @@ mod tests {
         ];
         let reports = reports.map(|container| (TaskState::Running, container.clone()));
         assert_eq!(told(&reports), expected);
+    }
+
+    #[test]
+    fn a_second_start_is_an_event_even_if_it_arrives_with_the_end() {
+        let report = |state, restarts| {
+            (
+                state,
+                ContainerStatus {
+                    restarts,
+                    ..ContainerStatus::default()
+                },
+            )
+        };
+        let (runs, complete) = (TaskState::Running, TaskState::Complete);
+        let again = "start its node has started it again";
+        let reports = [
+            report(runs, 0),
+            report(runs, 1),
+            report(runs, 1),
+            report(complete, 2),
+        ];
+        assert_eq!(told(&reports), ["start", again, "", &format!("{again}die")]);
     }
 }

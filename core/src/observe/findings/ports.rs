@@ -92,7 +92,8 @@ pub(super) fn private(state: &State, service: &Service) -> Vec<Finding> {
         };
         findings.push(Warning.of("private", found, &remedy));
     }
-    for warning in crate::guards::bypasses(&service.spec) {
+    let inherited = crate::guards::from_removed(state, service);
+    for warning in crate::guards::bypasses(&service.spec).chain(inherited) {
         findings.extend(
             warning
                 .rsplit_once(": ")

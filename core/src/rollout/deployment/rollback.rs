@@ -21,6 +21,7 @@ use crate::model::{
 };
 use crate::random::Random;
 use crate::restart_policy::is_over;
+use crate::safe_rollback::{self, DataConflict};
 use crate::state::State;
 use crate::verdict::is_one_time;
 
@@ -58,6 +59,9 @@ pub enum NoRollback {
         "deployment {1} of stack {0} did not succeed: choose another one from `swarmlet stack history {0}`"
     )]
     NotGood(String, u32),
+    /// An earlier image may not read the data of a volume.
+    #[error(transparent)]
+    Data(#[from] DataConflict),
     /// The cluster has changed so that the earlier specifications are no longer valid.
     #[error(transparent)]
     Refused(#[from] Rejection),
@@ -68,8 +72,24 @@ pub enum NoRollback {
 /// If other commands have changed services since the last success, the rollback undoes only that.
 ///
 /// # Errors
-/// There is no such deployment.
+/// There is no such deployment, or it does not fit the data of a restored volume.
 pub fn target<'a>(
+    state: &'a State,
+    stack: &str,
+    chosen: Option<u32>,
+) -> Result<&'a Deployment, NoRollback> {
+    let target = choose(state, stack, chosen)?;
+    for change in rollback(state, target, &mut Random::new(0)) {
+        if let StackChange::PutService { spec, .. } = change
+            && let Some(service) = state.service_named(&spec.name)
+        {
+            safe_rollback::check(state, service, &spec)?;
+        }
+    }
+    Ok(target)
+}
+
+fn choose<'a>(
     state: &'a State,
     stack: &str,
     chosen: Option<u32>,

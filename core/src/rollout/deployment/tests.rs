@@ -1,3 +1,4 @@
+mod advice;
 mod gates;
 mod history;
 mod marks;
@@ -20,6 +21,8 @@ struct Shop {
     world: World,
     random: Random,
     rolls_back: bool,
+    /// A further image whose tasks fail.
+    failing: &'static str,
     provenance: Provenance,
 }
 
@@ -50,6 +53,7 @@ impl Shop {
             world: World::new(1),
             random: Random::new(1),
             rolls_back: false,
+            failing: "broken",
             provenance: Provenance::default(),
         }
     }
@@ -140,7 +144,7 @@ impl Shop {
             .tasks()
             .filter(|task| task.is_live() && task.node.is_some())
         {
-            if let Some(next) = next_state(task) {
+            if let Some(next) = next_state(task, self.failing) {
                 self.world.report(&task.id, next);
             }
         }
@@ -191,10 +195,14 @@ impl Shop {
     }
 }
 
-fn next_state(task: &Task) -> Option<TaskState> {
+fn next_state(task: &Task, failing: &str) -> Option<TaskState> {
     Some(match task.desired {
         TaskState::Ready => TaskState::Ready,
-        TaskState::Running if task.spec.containers[0].image == "broken" => TaskState::Failed,
+        TaskState::Running
+            if ["broken", failing].contains(&task.spec.containers[0].image.as_str()) =>
+        {
+            TaskState::Failed
+        }
         TaskState::Running if task.spec.restart.condition() == RestartCondition::None => {
             TaskState::Complete
         }

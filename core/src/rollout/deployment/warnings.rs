@@ -153,7 +153,7 @@ fn removed(
     let (cause, advice) = match direction {
         Direction::Forward => (
             "your directory no longer has such a file",
-            "put the files back in the directory, or run `swarmlet stack rollback STACK`",
+            "put the files back in the directory, or roll back to a deployment from `swarmlet stack history STACK`",
         ),
         Direction::Back => (
             "the earlier deployment had no such file",

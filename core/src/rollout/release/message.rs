@@ -75,7 +75,7 @@ pub(super) fn of(
 }
 
 /// A warning if the latest release was promoted without evidence.
-pub(crate) fn warning(service: &Service) -> Option<String> {
+pub(crate) fn warning(state: &State, service: &Service) -> Option<String> {
     let release = service
         .release()
         .filter(|it| it.phase == ReleasePhase::Promoted)?;
@@ -96,7 +96,7 @@ pub(crate) fn warning(service: &Service) -> Option<String> {
     Some(format!(
         "service {}: the new version was promoted {lack}: check that it works, or roll back with {}",
         service.spec.name,
-        command(&service.spec, "rollback")
+        crate::safe_rollback::command_after_success(state, service)
     ))
 }
 

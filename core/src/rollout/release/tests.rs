@@ -213,7 +213,7 @@ fn a_good_canary_bakes_and_the_update_goes_on() {
     rig.run(60);
     assert_eq!(rig.status().state, UpdateState::Completed);
     assert_eq!([rig.serving(80), rig.serving(81)], ["2222", "2222"]);
-    assert_eq!(warning(rig.service()), None);
+    assert_eq!(warning(&rig.world.state, rig.service()), None);
 }
 
 #[test]
@@ -244,8 +244,8 @@ fn few_requests_are_said_to_be_few_unless_most_of_them_failed() {
     );
     rig.run(100);
     assert_eq!(rig.images(), "2222");
-    assert!(warning(rig.service()).unwrap().contains(
-        "(2 of 30): check that it works, or roll back with `swarmlet service rollback web`"
+    assert!(warning(&rig.world.state, rig.service()).unwrap().contains(
+        "(2 of 30): check that it works, or roll back with `swarmlet service rollback --check-version "
     ));
 
     let mut rig = Rig::ready(canary);
@@ -551,7 +551,7 @@ fn a_promotion_by_hand_records_the_latest_counts() {
     rig.count((0, 1), (0, 3));
     rig.count((0, 40), (0, 120));
     assert_eq!(rig.promote(), Ok(true));
-    assert_eq!(warning(rig.service()), None);
+    assert_eq!(warning(&rig.world.state, rig.service()), None);
 }
 
 #[test]

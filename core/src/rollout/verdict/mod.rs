@@ -222,7 +222,7 @@ pub(crate) fn judge_alone(state: &State, id: &ServiceId, goal: &Goal, now: Times
     };
     match failure.or_else(|| case.blocked()) {
         Some(failure) => report.verdict = Verdict::Failed(failure),
-        None if case.tally.is_complete() => case.verify(&mut report),
+        None if case.tally.is_complete() && !case.awaits_step(aim) => case.verify(&mut report),
         None => report.progress.outlook = Some(case.outlook()),
     }
     if report.failure().is_some() {
@@ -237,7 +237,7 @@ pub(crate) fn judge_alone(state: &State, id: &ServiceId, goal: &Goal, now: Times
         report
             .warnings
             .extend(data_warnings::found_files(state, service, goal.since));
-        let unproven = crate::release::warning(service).filter(|_| is_recent(ended, goal));
+        let unproven = crate::release::warning(state, service).filter(|_| is_recent(ended, goal));
         report.warnings.extend(unproven);
     }
     if report.verdict == Verdict::Converged
@@ -491,6 +491,11 @@ impl Case<'_> {
             report.progress.watching = Some(longest);
             return;
         }
+        let service = self.tally.service;
+        let finish = crate::safe_rollback::finish_advice(service, &running);
+        report
+            .warnings
+            .extend(finish.map(|advice| format!("service {}: {advice}", service.spec.name)));
         ports::judge(self, &running, report);
         let is_new = |task: &&Task| task.status.at >= self.goal.since;
         if report.verdict == Verdict::Converged && may_be_job && running.iter().any(is_new) {

@@ -10,6 +10,7 @@ use crate::model::{
 };
 use crate::one_off::steps;
 use crate::orchestrator::{kept_ports, ports::is_deaf, slot::is_steady, updater};
+use crate::safe_rollback;
 use crate::scheduler::{self, dependencies};
 use crate::state::State;
 
@@ -196,21 +197,26 @@ fn cure(state: &State, service: &Service) -> String {
     let good = history
         .iter()
         .rfind(|one| one.state == DeploymentState::Succeeded);
-    match good.and_then(|good| Some((&good.stack, good.spec_of(name)?))) {
-        Some((stack, spec)) if !service.has_tasks_of(spec) && could_start(state, service, spec) => {
-            format!("run `swarmlet stack rollback {stack}`")
-        }
-        None if service
+    let helps = |spec: &ServiceSpec| {
+        !safe_rollback::is_rollback(service)
+            && could_start(state, service, spec)
+            && safe_rollback::check(state, service, spec).is_ok()
+    };
+    let command = match history.last() {
+        Some(latest) if latest.state != DeploymentState::Succeeded => good
+            .and_then(|good| good.spec_of(name))
+            .filter(|spec| latest.restores.is_none() && !service.has_tasks_of(spec) && helps(spec))
+            .map(|_| safe_rollback::stack_command(&latest.stack)),
+        _ => service
             .previous_spec
-            .as_ref()
-            .is_some_and(|spec| could_start(state, service, spec))
-            && history.is_empty()
-            && !service.has_rolled_back() =>
-        {
-            format!("run `swarmlet service rollback {name}`")
-        }
-        _ => "fix the cause, and repeat the command".to_owned(),
-    }
+            .as_deref()
+            .filter(|spec| helps(spec))
+            .map(|_| safe_rollback::service_command(service)),
+    };
+    command.map_or_else(
+        || "fix the cause, and repeat the command".to_owned(),
+        |command| format!("run {command}"),
+    )
 }
 
 /// Whether a rollback would help. It does not if the tasks wait for something that the earlier version needs, too.

@@ -6,6 +6,11 @@ use crate::model::{Failure, Service};
 use crate::one_off::steps::{self, Pending};
 
 impl Case<'_> {
+    /// Whether a step has yet to complete. The tasks do not show that if the service has no replicas.
+    pub(super) fn awaits_step(&self, aim: Aim) -> bool {
+        aim != Aim::Tasks && steps::pending(self.state, self.tally.service).is_some()
+    }
+
     /// Why the steps of a service will not complete.
     pub(super) fn failed_step(&self, service: &Service) -> Option<Failure> {
         let name = &service.spec.name;

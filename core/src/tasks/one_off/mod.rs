@@ -40,7 +40,7 @@
 //! | an operation on its volume can wait no longer | the step fails | the same |
 //! | no node can run the task | the deployment fails, and the step is withdrawn | the job is removed after [`PLACE_WITHIN`] |
 //! | a rollback or another version comes | a running step may finish; the new steps wait for it | no effect |
-//! | a user removes the job | a step that is still needed starts again | the task is stopped |
+//! | a user removes the job | the step stops, and fails the update that waits for it | the task is stopped |
 
 pub(crate) mod inherit;
 mod run;

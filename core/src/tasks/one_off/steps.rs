@@ -45,8 +45,17 @@ pub(crate) fn pending<'a>(state: &'a State, service: &Service) -> Option<Pending
     }
     let jobs = jobs(state, service);
     for (_, number) in service.spec.pre_start.iter().zip(1_u32..) {
-        let is_it = |job: &&Service| step_of(job, service) == Some(number) && !job.removing;
+        let is_it = |job: &&Service| {
+            step_of(job, service) == Some(number) && (!job.removing || job.is_retained)
+        };
         match jobs.iter().copied().find(is_it) {
+            Some(job) if job.is_retained => {
+                let reason = format!(
+                    "pre_start step {number} was removed ({}): to run all steps again, deploy again",
+                    job.spec.name
+                );
+                return Some(Pending::Failed(Failed { reason, task: None }));
+            }
             Some(job) if has_completed(state, job) => {}
             Some(job) => {
                 return Some(failure(state, job).map_or(Pending::Running(job), Pending::Failed));
@@ -55,6 +64,14 @@ pub(crate) fn pending<'a>(state: &'a State, service: &Service) -> Option<Pending
         }
     }
     None
+}
+
+/// Whether a job is a step of the version for which its parent waits.
+pub(crate) fn is_awaited(state: &State, job: &Service) -> bool {
+    let one_off = job.spec.one_off.as_ref();
+    let parent = one_off.and_then(|one_off| state.service(&one_off.parent));
+    parent
+        .is_some_and(|parent| parent.waiting && !parent.removing && step_of(job, parent).is_some())
 }
 
 fn before_job<'a>(
@@ -115,11 +132,12 @@ pub(crate) fn overdue<'a>(
 ) -> Option<Failed<'a>> {
     let (task, _) = due(state, service).filter(|(_, at)| *at <= now)?;
     let seconds = service.spec.update.progress_deadline().as_secs();
-    let job = &task.service_name;
+    // The step of a later deployment has the same name, so the advice uses the identifier.
+    let (job, id) = (&task.service_name, &task.service);
     Some(Failed {
         reason: format!(
             "pre_start step {job} is still running after {seconds} s: wait for it and deploy again; to stop it, run \
-             `swarmlet service rm {job}`; to allow more time, raise x-update-progress-deadline"
+             `swarmlet service rm {id}`; to allow more time, raise x-update-progress-deadline"
         ),
         task: Some(task),
     })

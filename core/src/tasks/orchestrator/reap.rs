@@ -25,7 +25,7 @@ pub(super) fn service(pass: &mut Pass<'_>, service: &Service) {
             delete(pass, task);
         }
     }
-    if empty {
+    if empty && !removal::keeps_record(pass.state, service) {
         let id = service.id.clone();
         pass.decisions.push(Command::DeleteService { id }.into());
     }

@@ -153,7 +153,7 @@ pub enum EndpointState {
 ///
 /// An endpoint is a task that runs, has opened the port or may open it on request, has been healthy if it has a check,
 /// and has not been told to stop. Its node must be ready, or silent if no ready node serves. A service that is being removed has
-/// no listener any more, so its port is free at once.
+/// no listener any more, so its port is free at once. Only a guard that another route relies on stays.
 #[must_use]
 pub fn derive(state: &State) -> Table {
     let served = served(state.services());

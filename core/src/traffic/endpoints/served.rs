@@ -12,9 +12,11 @@ pub type Served<'a> = (&'a Service, Cow<'a, PortSpec>);
 /// The ports that balancers serve. No two of them conflict.
 #[must_use]
 pub fn served<'a>(services: impl Iterator<Item = &'a Service>) -> Vec<Served<'a>> {
-    let services = services.filter(|service| !service.removing);
-    let (settled, mut moving): (Vec<&Service>, Vec<&Service>) =
-        services.partition(|service| service.gate.is_none() && service.former_ports.is_none());
+    let (removed, services): (Vec<&Service>, Vec<&Service>) =
+        services.partition(|service| service.removing);
+    let (settled, mut moving): (Vec<&Service>, Vec<&Service>) = services
+        .into_iter()
+        .partition(|service| service.gate.is_none() && service.former_ports.is_none());
     // Two services behind gates may both have a port in their specifications. The one that has started, and then the later
     // one, has taken it.
     moving.sort_by_key(|service| {
@@ -57,7 +59,22 @@ pub fn served<'a>(services: impl Iterator<Item = &'a Service>) -> Vec<Served<'a>
             }
         }
     }
+    for service in removed.into_iter().filter(|service| service.is_retained) {
+        add_needed_guards(service, &mut all);
+    }
     all
+}
+
+/// Adds the routes of a removed service whose guards still protect other routes.
+fn add_needed_guards<'a>(removed: &'a Service, all: &mut Vec<Served<'a>>) {
+    for port in &removed.spec.ports {
+        let others = Vec::from_iter(all.iter().map(|(_, other)| &**other));
+        let needed = rest_of(Cow::Borrowed(port), all).filter(|rest| {
+            all.iter()
+                .any(|(owner, route)| !owner.removing && guards::relies_on(route, rest, &others))
+        });
+        all.extend(needed.map(|rest| (removed, rest)));
+    }
 }
 
 /// A port without the names that others have taken; `None` if nothing is left.

@@ -93,7 +93,7 @@ pub fn lost_with_name(running: &[ServiceSpec], spec: &ServiceSpec) -> Option<Rou
     RouteOption::GUARDS.into_iter().find(|&guard| {
         own.ports.iter().any(|old| {
             let mut names = old.options.names().iter();
-            names.any(|name| is_guarded(&before, old, name, guard))
+            names.any(|name| is_guarded(&ports(&before), old, name, guard))
                 && nameless().any(|new| new.has_number_of(old) && !new.options.has(guard))
         })
     })
@@ -127,8 +127,8 @@ fn losses<'a>(
                             && names(heir).contains(&name)
                     };
                     heirs.iter().any(is_same)
-                        && is_guarded(&before, port, name, guard)
-                        && !is_guarded(&after, port, name, guard)
+                        && is_guarded(&ports(&before), port, name, guard)
+                        && !is_guarded(&ports(&after), port, name, guard)
                 })
             });
             losses.extend(lost.map(|port| (*spec, port, guard)));
@@ -137,8 +137,26 @@ fn losses<'a>(
     losses
 }
 
+/// Whether `port` has a guard only if `owner` is served beside the `others`.
+pub(crate) fn relies_on(port: &PortSpec, owner: &PortSpec, others: &[&PortSpec]) -> bool {
+    let (without, with) = (
+        others.iter().copied(),
+        others.iter().copied().chain([owner]),
+    );
+    RouteOption::GUARDS.into_iter().any(|guard| {
+        names(port).into_iter().any(|name| {
+            is_guarded(&with, port, name, guard) && !is_guarded(&without, port, name, guard)
+        })
+    })
+}
+
 /// Looks at the routes of the name, of its wildcard and of all names, until one of them has every path.
-fn is_guarded(specs: &[&ServiceSpec], port: &PortSpec, name: &str, guard: RouteOption) -> bool {
+fn is_guarded<'a>(
+    ports: &(impl Iterator<Item = &'a PortSpec> + Clone),
+    port: &PortSpec,
+    name: &str,
+    guard: RouteOption,
+) -> bool {
     let wildcard = name
         .split_once('.')
         .map(|(_, domain)| format!("*.{domain}"));
@@ -146,8 +164,11 @@ fn is_guarded(specs: &[&ServiceSpec], port: &PortSpec, name: &str, guard: RouteO
         .into_iter()
         .flatten()
     {
-        let routes =
-            || ports(specs).filter(|it| it.has_number_of(port) && names(it).contains(&name));
+        let routes = || {
+            ports
+                .clone()
+                .filter(|it| it.has_number_of(port) && names(it).contains(&name))
+        };
         if routes().any(|it| it.options.has(guard)) {
             return true;
         }
@@ -168,6 +189,6 @@ fn names(port: &PortSpec) -> Vec<&str> {
         .collect()
 }
 
-fn ports<'a>(specs: &[&'a ServiceSpec]) -> impl Iterator<Item = &'a PortSpec> {
+fn ports<'a>(specs: &[&'a ServiceSpec]) -> impl Iterator<Item = &'a PortSpec> + Clone {
     specs.iter().flat_map(|spec| &spec.ports)
 }

@@ -21,6 +21,7 @@
 //! | a node is cut off from the managers | it keeps its last table, with or without the guard; the command fails (`../guard_delivery.rs`) |
 //! | a misspelt key would end a guard | the file is refused (`compat/compose/src/guard_keys.rs`) |
 //! | a removal would open a route that relies on the guard | it is refused, unless the user allows that (`inherited.rs`) |
+//! | a stack is removed service by service | a guarded route stays, without tasks, while others rely on it (`tasks/removal.rs`) |
 //! | a rollback returns to a version without the guard | the guard ends, with a warning |
 //! | a rollback returns to earlier passwords of the same secret | the current ones stay |
 
@@ -39,6 +40,7 @@ use crate::model::{
 use crate::private_ports::exposed;
 use crate::rules;
 use crate::state::State;
+pub(crate) use inherited::relies_on;
 pub use inherited::{check_removal, gap, lost_with_name, opened};
 pub use passwords::{check_passwords, passwords};
 pub(crate) use returning::returning;
@@ -154,7 +156,7 @@ pub(crate) fn lost(state: &State, spec: &ServiceSpec) -> Option<String> {
     let taken = |new: &PortSpec| {
         let mut others = state
             .services()
-            .filter(|it| !it.removing && it.spec.name != spec.name);
+            .filter(|owner| owner.is_retained || (!owner.removing && owner.spec.name != spec.name));
         others.find_map(|owner| {
             let old = guarded(&owner.spec)
                 .find(|old| old.options.prefix() == new.options.prefix() && old.covers(new))?;
@@ -244,6 +246,22 @@ pub(crate) fn inherit(former: &PortSpec, spec: &ServiceSpec) -> Option<PortSpec>
 /// The ways around the guards of one service, each as `FLAW: REMEDY`.
 pub(crate) fn bypasses(spec: &ServiceSpec) -> impl Iterator<Item = String> {
     unguarded_port(spec).into_iter().chain(forgeable(spec))
+}
+
+/// A route of this service that relies on the guard of a removed one, as `FLAW: REMEDY`.
+pub(crate) fn from_removed(state: &State, service: &Service) -> Option<String> {
+    state.services().find(|owner| owner.is_retained)?;
+    let served = crate::endpoints::served(state.services());
+    let (removed, live): (Vec<_>, Vec<_>) = served.iter().partition(|(owner, _)| owner.removing);
+    let live = Vec::from_iter(live.iter().map(|(_, port)| &**port));
+    removed.iter().find_map(|(owner, guarding)| {
+        let port = service.settled_ports().find(|port| relies_on(port, guarding, &live))?;
+        Some(format!(
+            "port {} of service {} is protected only by the guard of the removed service {}: set the same option on \
+             that port, or deploy the stack again",
+            port.describe(), service.spec.name, owner.spec.name
+        ))
+    })
 }
 
 fn forgeable(spec: &ServiceSpec) -> Option<String> {

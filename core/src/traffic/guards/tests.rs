@@ -1,3 +1,5 @@
+mod removals;
+
 use std::time::Duration;
 
 use super::*;

@@ -37,7 +37,10 @@ const INCIDENTS: [(usize, Incident); 19] = [
         it.say_one(&["leader-change", "leader-change", "no-leader 3s|20s|70s"])
     }),
     (2, |it| it.say("next-decision cut|late 0|1|2|3")),
-    (1, |it| it.say("kill SERVICE")),
+    (1, |it| {
+        it.say("kill SERVICE");
+        it.say("remove web-pre-start-1");
+    }),
 ];
 
 /// The faults of hosts and of the cluster, and what an operator does about them.

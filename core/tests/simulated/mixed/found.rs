@@ -29,6 +29,14 @@ fn a_host_that_boots_without_a_leader_does_not_start_its_replaced_writer() {
 }
 
 #[test]
+fn a_removed_step_stays_stopped_under_a_new_leader() {
+    let removal = "run 4s; remove web-pre-start-1; run 1s; leader-change; run 30s";
+    check(&format!(
+        "cluster 3; file web step=exit=9s; deploy app:1; {removal}; retry; run 30s; deploy app:2; {removal}"
+    ));
+}
+
+#[test]
 fn a_writer_stops_before_its_node_is_removed_or_leaves() {
     check_writer("3 stop-time=4s", "node-rm-force n2");
     check_writer(

@@ -6,6 +6,7 @@ use anyhow::{Context, Result, ensure};
 use swarmlet_core::command::Command;
 use swarmlet_core::fixtures;
 use swarmlet_core::model::{NAMESPACE_LABEL, OneOffCommand, ServiceSpec};
+use swarmlet_core::removal::{self, ReliantRoutes};
 use swarmlet_core::{deployment, one_off, rebalance, release};
 
 use crate::deployments::{STACK, changes, start};
@@ -149,7 +150,9 @@ impl Stack {
                 })?;
             }
             ("remove", []) => {
-                simulation.user(Command::RemoveService { id: service.id })?;
+                let removal =
+                    removal::request(&simulation.state, &service, ReliantRoutes::KeepGuardInStack);
+                simulation.user(removal.map_err(anyhow::Error::msg)?)?;
             }
             ("kill", []) => {
                 let task = simulation

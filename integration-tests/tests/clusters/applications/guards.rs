@@ -90,6 +90,47 @@ fn a_new_guard_covers_its_name_and_closes_the_task_port_until_a_rollback() -> Re
 }
 
 #[test]
+fn dockers_client_removes_a_stack_and_opens_no_route() -> Result<()> {
+    let cluster = two_nodes()?;
+    let host = &cluster.hosts[0];
+    let docker = |line: &str| {
+        let socket = host.socket();
+        crate::cluster::script(
+            host,
+            &format!(
+                "export DOCKER_HOST=unix://{}.docker; docker {line}",
+                socket.display()
+            ),
+        )
+    };
+    write_users(&cluster, "first")?;
+    let file = "services:
+  site: {image: whoami, ports: [{published: 80, target: 80, x-host: shop.test, x-basic-auth: users}]}
+  store: {image: whoami, ports: [{published: 80, target: 80, x-host: shop.test, x-path: /api}]}
+secrets: {users: {file: ./users.txt}}";
+    let deploy = format!(
+        "stack deploy --no-resolve-image -c {} g",
+        write(&cluster, "g.yaml", file)?
+    );
+    run(&cluster, &deploy)?;
+    ensure!(format!("{:?}", docker("service rm g_site")).contains("would become public"));
+    docker("service rm $(docker service inspect --format {{.ID}} g_site)")?;
+    wait_for(&cluster, "-u ann:first shop.test/", 503)?;
+    check(&cluster, "shop.test/api", 401)?;
+    check(&cluster, "-u ann:first shop.test/api", 200)?;
+    ensure!(
+        host.swarmlet(&["doctor"])?
+            .stdout
+            .contains("removed service g_site")
+    );
+    run(&cluster, &deploy)?;
+    wait_for(&cluster, "-u ann:first shop.test/", 200)?;
+    docker("stack rm g")?;
+    ensure!(docker("service ls --quiet")?.is_empty());
+    Ok(())
+}
+
+#[test]
 fn guards_hold_after_a_restart_without_a_manager() -> Result<()> {
     let cluster = two_nodes()?;
     create_users(&cluster)?;

@@ -294,5 +294,46 @@ fn live_restore_completes_only_a_job_that_no_shutdown_has_stopped() {
     end_without_engine(host, &container).unwrap();
     host.restart_engine().unwrap();
     cluster.wait_for_task("job", "Complete", "").unwrap();
-    assert_eq!(cluster.tasks(host, "job").unwrap().len(), 1);
+    let tasks = cluster.tasks(host, "job").unwrap();
+    assert_eq!((tasks.len(), &*tasks[0].error), (1, "started 6 times"));
+}
+
+#[test]
+fn an_engine_that_crashes_during_a_start_does_not_pause_the_update() -> Result<()> {
+    let mut cluster = Cluster::of(1)?;
+    // A crash may leave ports allocated.
+    cluster.hosts.do_not_reuse();
+    cluster.make_swarm(1)?;
+    let host = &cluster.hosts[0];
+    script(
+        host,
+        "s service create --name ng --no-resolve-image --update-monitor 1s -p 80:80 whoami",
+    )?;
+    for delay_ms in [0, 100, 250, 500] {
+        let newest = || host.docker(&["ps", "--quiet", "--latest"])?.success();
+        let (old, dockerd) = (newest()?, host.engine().dockerd()?);
+        cluster.swarmlet(&["service", "update", "--detach", "--force", "ng"])?;
+        wait_until(LATER, "a new container", || {
+            Ok((newest()? != old).then_some(()))
+        })?;
+        thread::sleep(Duration::from_millis(delay_ms));
+        host.signal(dockerd, Signal::KILL)?;
+        wait_until(LATER, "the loss of the engine", || {
+            engine_is(&cluster, host.name(), true)
+        })?;
+        host.restart_engine()?;
+        let state = wait_until(LATER, "the end of the update", || {
+            let state = script(
+                host,
+                "s service inspect --format '{{.UpdateStatus.State}}' ng",
+            )?;
+            Ok((state.trim() != "updating").then_some(state))
+        })?;
+        ensure!(
+            state.trim() == "completed",
+            "{:?}",
+            cluster.tasks(host, "ng")?
+        );
+    }
+    Ok(())
 }

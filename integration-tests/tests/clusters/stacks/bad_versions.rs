@@ -102,7 +102,10 @@ fn follow_advice(cluster: &Cluster, said: &str) -> Result<()> {
         .split('`')
         .filter_map(|part| part.strip_prefix("swarmlet "))
         .collect();
-    ensure!(commands.contains(&"stack rollback billing"), "{commands:?}");
+    ensure!(
+        commands.contains(&"stack rollback --if-failed billing"),
+        "{commands:?}"
+    );
     for command in commands {
         cluster.swarmlet(&Vec::from_iter(command.split(' ')))?;
     }

@@ -67,7 +67,7 @@ fn release_and_go_back(shop: &Application<'_>) -> Result<()> {
         for part in [
             "release 2 is broken",
             "shop_web",
-            "`swarmlet stack rollback shop`",
+            "`swarmlet stack rollback --if-failed shop`",
         ] {
             ensure!(said.contains(part), "no {part:?} in {said}");
         }

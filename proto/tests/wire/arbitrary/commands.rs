@@ -209,6 +209,9 @@ fn service_commands() -> Vec<BoxedStrategy<Command>> {
             .prop_map(|id| Command::RemoveService { id })
             .boxed(),
         service_id()
+            .prop_map(|id| Command::RemoveAndRetainService { id })
+            .boxed(),
+        service_id()
             .prop_map(|id| Command::DeleteService { id })
             .boxed(),
         (service_id(), version())

@@ -264,7 +264,7 @@ fn the_history_names_what_is_down_and_blames_the_migration() {
     };
     shop.deploy(&stack("v1"));
     shop.deploy(&stack("broken"));
-    let expected = "service worker is down: to recover it, run `swarmlet stack rollback shop`. Cause: job migrate \
+    let expected = "service worker is down: to recover it, run `swarmlet stack rollback --if-failed shop`. Cause: job migrate \
                     failed";
     assert!(shop.reason(2).starts_with(expected), "{}", shop.reason(2));
 }

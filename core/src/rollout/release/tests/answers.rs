@@ -41,7 +41,7 @@ fn a_manual_canary_names_the_command_first_and_says_that_the_old_version_is_wors
          errors: new version 0 of 12, old version 40 of 40"
     );
     assert_eq!(rig.promote(), Ok(true));
-    assert_eq!(warning(rig.service()), None);
+    assert_eq!(warning(&rig.world.state, rig.service()), None);
 }
 
 #[test]
@@ -67,7 +67,7 @@ fn a_version_that_is_as_silent_as_the_old_one_is_promoted_with_a_warning() {
     let mut rig = Rig::ready(canary);
     hear(&mut rig, served(0, 0, 40), served(0, 0, 120));
     rig.run(60);
-    let warning = warning(rig.service()).unwrap();
+    let warning = warning(&rig.world.state, rig.service()).unwrap();
     assert!(
         warning.contains("without a single successful response (40 unanswered)"),
         "{warning}"

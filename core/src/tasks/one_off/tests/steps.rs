@@ -436,3 +436,55 @@ fn a_version_whose_steps_have_not_completed_never_starts() {
         assert_eq!(placed(&world), ["v3", "v3"]);
     }
 }
+
+#[test]
+fn a_removed_step_fails_and_runs_again_only_on_request() {
+    use crate::removal::{ReliantRoutes, request};
+    for (is_update, replicas) in [(true, 2), (true, 0), (false, 2), (false, 0)] {
+        let mut world = if is_update { serving() } else { World::new(2) };
+        if !is_update {
+            world.create(1, with_steps(&["migrate"]));
+        }
+        world.scale(1, replicas);
+        release(&mut world, if is_update { "v2" } else { "whoami" });
+        reach(&mut world, FIRST, TaskState::Running);
+        let job = world.state.service_named(FIRST).unwrap();
+        let id = job.id.clone();
+        world.ok(request(&world.state, job, ReliantRoutes::Refuse).unwrap());
+        world.settle();
+        reach(&mut world, FIRST, TaskState::Shutdown);
+        world.pass(Duration::from_secs(3600));
+        world.settle();
+        assert!(jobs(&world).is_empty(), "{is_update} {replicas}");
+        let reason = failure(&world, 1).unwrap();
+        assert!(reason.contains("step 1 was removed"), "{reason}");
+
+        let is_forced = needs_another_run(&world.state, web(&world));
+        world.update(1, |spec| spec.task.force_update += u64::from(is_forced));
+        world.settle();
+        assert_eq!(jobs(&world), [FIRST]);
+        assert_eq!(world.state.service(&id), None);
+    }
+}
+
+#[test]
+fn a_service_without_replicas_converges_only_after_its_steps() {
+    let mut world = World::new(1);
+    world.create(1, with_steps(&["migrate"]));
+    world.scale(1, 0);
+    world.settle();
+    let goal = Goal {
+        aim: Aim::Update,
+        since: world.now,
+        earlier_update: None,
+        patience: verdict::PATIENCE,
+    };
+    let verdicts = [TaskState::Running, TaskState::Complete].map(|state| {
+        reach(&mut world, FIRST, state);
+        verdict::judge(&world.state, &service_id(1), &goal, world.now).verdict
+    });
+    assert_eq!(
+        verdicts,
+        [verdict::Verdict::Open, verdict::Verdict::Converged]
+    );
+}

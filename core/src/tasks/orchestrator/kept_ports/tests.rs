@@ -213,7 +213,8 @@ fn the_error_of_a_single_task_names_the_rollback() {
         spec.update.order = Some(UpdateOrder::StopFirst)
     });
     let reason = site.deploy("bad").unwrap_err();
-    let cure = "service web is down: to recover it, run `swarmlet service rollback web`";
+    let cure =
+        "service web is down: to recover it, run `swarmlet service rollback --check-version ";
     assert!(reason.starts_with(cure), "{reason}");
     assert!((60..80).contains(&site.took), "{} s", site.took);
 }

@@ -341,5 +341,9 @@ fn a_rollback_is_advised_only_if_its_task_could_start() {
         );
     };
     check(doubt, next_image, "fix the cause");
-    check(|_| {}, exclude_all, "run `swarmlet service rollback db`");
+    check(
+        |_| {},
+        exclude_all,
+        "run `swarmlet service rollback --check-version ",
+    );
 }

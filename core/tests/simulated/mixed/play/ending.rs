@@ -184,7 +184,9 @@ fn in_progress(state: &State) -> Option<String> {
         ));
     }
     let goes_on = |it: &&Service| {
-        (it.is_updating() && !it.waiting) || it.removing || it.spec.task.needs_client()
+        (it.is_updating() && !it.waiting)
+            || (it.removing && !swarmlet_core::removal::keeps_record(state, it))
+            || it.spec.task.needs_client()
     };
     if let Some(service) = state.services().find(goes_on) {
         let message = service.update_status.as_ref().map(|status| &status.message);

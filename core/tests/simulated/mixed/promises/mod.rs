@@ -53,6 +53,7 @@ fn watches() -> Vec<Box<dyn Watch>> {
         Box::new(routes::GuardsHold),
         Box::<work::DueTimes>::default(),
         Box::<work::HoldsWait>::default(),
+        Box::<work::RemovedSteps>::default(),
         Box::<work::WholeWork>::default(),
     ]
 }

@@ -110,6 +110,38 @@ impl Watch for HoldsWait {
     }
 }
 
+/// After a user has removed a step, its version of the service starts no further step.
+#[derive(Default)]
+pub(super) struct RemovedSteps(BTreeSet<(ServiceId, Version)>);
+
+impl Watch for RemovedSteps {
+    fn look(&mut self, sight: &Sight<'_>, breaches: &mut Vec<Breach>) {
+        let mut removed = Vec::new();
+        for job in sight.state.services() {
+            let Some(step) = job
+                .spec
+                .one_off
+                .as_ref()
+                .filter(|one_off| one_off.step.is_some())
+            else {
+                continue;
+            };
+            let version = (step.parent.clone(), step.version);
+            if job.is_retained {
+                removed.push(version);
+            } else if self.0.contains(&version) && sight.before.service(&job.id).is_none() {
+                let text = format!("{} starts", job.spec.name);
+                breaches.push(Breach::new("a removed step stays stopped", text));
+            }
+        }
+        self.0.extend(removed);
+    }
+
+    fn rewind(&mut self) {
+        self.0.clear();
+    }
+}
+
 const WHOLE: &str = "no success for work that was cut short";
 
 /// A run of a job.
