@@ -141,16 +141,17 @@ pub(crate) struct StackDeployArgs {
     pub(crate) rollback_on_failure: bool,
     #[command(flatten, next_help_heading = "Images")]
     pub(crate) images: ImageFlags,
-    /// When to query the registry for the digest of a tag
+    /// When to query the registry for the digest of a tag [default: always]
+    ///
+    /// An explicit `always` overrides `pull_policy: missing`, and fails rather than keep an old digest.
     #[arg(
         long,
         value_enum,
         value_name = "WHEN",
-        default_value = "always",
         conflicts_with = "no_resolve_image",
         help_heading = "Images"
     )]
-    pub(crate) resolve_image: ResolveImage,
+    pub(crate) resolve_image: Option<ResolveImage>,
     #[command(flatten, next_help_heading = "Images")]
     pub(crate) builds: BuildFlags,
     #[command(flatten, next_help_heading = "Dry run")]

@@ -38,7 +38,7 @@ use swarmlet_proto::v1::update_service_request::Change as Asked;
 use super::copies::{Purpose, require_external};
 use super::guards::{self, check_opened_routes};
 use super::{plan, warn};
-use crate::args::{ResolveImage, StackDeployArgs, WaitFlags};
+use crate::args::{StackDeployArgs, WaitFlags};
 use crate::client::{Client, ClientError, call, repeat};
 use crate::progress;
 use files::Files;
@@ -179,16 +179,9 @@ impl<'a> Changes<'a> {
             bail!("{error}");
         }
         let files = Files::compare(stack, client).await?;
-        let mut flags = args.images.clone();
-        flags.no_resolve_image |= args.resolve_image == ResolveImage::Never;
-        let images = images::ask(stack, built, &flags, client).await?;
-        let services = stack.services.iter().map(|service| {
-            let mut spec = service.spec.clone();
-            let mut query = images::apply(&images, &mut spec);
+        let services = images::resolve(stack, built, &existing, args, client).await?;
+        let services = services.into_iter().map(|(spec, query)| {
             let old = existing.get(&spec.name);
-            if let Some(old) = old.filter(|_| args.resolve_image != ResolveImage::Always) {
-                images::keep_digests(&old.spec, built, &spec, &mut query);
-            }
             Put::new(spec, query, old, args)
         });
         let services: Vec<Put> = services.collect();

@@ -168,6 +168,12 @@ pub(crate) fn read(service: &Item<'_>, image: &str, project: &Project<'_>) -> Op
     Some(build)
 }
 
+/// Whether `pull_policy` asks for an image only if it is missing.
+pub(crate) fn keeps_digest(service: &Item<'_>) -> bool {
+    let policy = service.entry("pull_policy");
+    policy.is_some_and(|key| matches!(key.text(), Some("missing" | "if_not_present")))
+}
+
 fn read_section(section: &Item<'_>, build: &mut Build, project: &Project<'_>) {
     let (context, fields) = match section.is_map() {
         true => (section.entry("context"), section.entries()),

@@ -73,6 +73,8 @@ pub struct Service {
     pub spec: ServiceSpec,
     /// How to build its image.
     pub build: Option<Build>,
+    /// Whether it has `pull_policy: missing`, so that an unchanged tag keeps its digest.
+    pub keeps_digest: bool,
     /// The services of the file that are sidecars in `spec`, as they would run alone. Each has its build.
     pub sidecars: Vec<Service>,
     /// The first entry of `depends_on`: its place in the file, and its key.

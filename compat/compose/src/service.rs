@@ -229,6 +229,7 @@ pub(crate) fn read(item: &Item<'_>, project: &Project<'_>) -> (Service, Vec<(Str
     let service = Service {
         spec,
         build,
+        keeps_digest: build::keeps_digest(item),
         sidecars: Vec::new(),
         first_dependency,
         restart_key: deploy::restart_key(item, section.as_ref())

@@ -48,6 +48,12 @@ impl ImageReference {
         self.digest.is_some()
     }
 
+    /// Whether the reference follows the tag `latest`, named or by default.
+    #[must_use]
+    pub fn is_latest(&self) -> bool {
+        self.digest.is_none() && self.tag.as_ref().is_none_or(|tag| tag == LATEST)
+    }
+
     /// Host and optional port of the registry.
     #[must_use]
     pub fn registry(&self) -> &str {

@@ -3,6 +3,7 @@ name: queue
 services:
   redis:
     image: redis:7
+    pull_policy: missing    # a new image under this tag does not restart the database
     command: redis-server --appendonly yes --dir /data --protected-mode no
     volumes: ["data:/data"]
     healthcheck: {test: redis-cli -e ping, interval: 2s}

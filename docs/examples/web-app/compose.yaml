@@ -29,6 +29,7 @@ services:
 
   db:
     image: postgres:17
+    pull_policy: missing    # a new image under this tag does not restart the database
     secrets: [password]
     environment:
       POSTGRES_PASSWORD_FILE: /run/secrets/password

@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 use std::sync::OnceLock;
 
 use futures_util::future::BoxFuture;
+use tonic::Status;
 
 use swarmlet_core::images;
 use swarmlet_core::model::{
@@ -98,7 +99,7 @@ pub(super) struct Images {
 }
 
 impl Images {
-    /// Asks the registries. `replaced` is the specification that is replaced as a whole. If a
+    /// Asks the registries. `replaced` is the specification that the service has now. If a
     /// registry cannot be queried, an image with the same name as before keeps its digest: to deploy an unchanged
     /// application again must not replace its tasks.
     pub(super) async fn resolve(
@@ -106,7 +107,7 @@ impl Images {
         query: v1::ImageQuery,
         spec: &ServiceSpec,
         replaced: Option<&ServiceSpec>,
-    ) -> Self {
+    ) -> Result<Self, Status> {
         let mut images = Self::default();
         let given = query.auth.map(|auth| RegistryAuth(auth.header));
         for container in &spec.task.containers {
@@ -130,12 +131,20 @@ impl Images {
                 Ok(found) => found,
                 Err(reason) => {
                     let known = replaced.and_then(|spec| known(spec, image));
-                    // With a digest, every node already runs the same image.
-                    if known.is_none() && !image.contains('@') {
-                        let reason = match query.auth_error.as_str() {
-                            "" => reason,
-                            auth_error => format!("{reason}; {auth_error}"),
-                        };
+                    let reason = match query.auth_error.as_str() {
+                        "" => reason,
+                        auth_error => format!("{reason}; {auth_error}"),
+                    };
+                    let is_pinned = known.as_ref().is_some_and(|old| old.image.contains('@'));
+                    if image.contains('@') {
+                        // With a digest, every node already runs the wanted image.
+                    } else if is_pinned {
+                        images.warnings.push(kept_digest(
+                            image,
+                            &reason,
+                            query.needs_current_digest,
+                        )?);
+                    } else {
                         images.warnings.push(warning(image, &reason));
                     }
                     known
@@ -145,7 +154,7 @@ impl Images {
                 .found
                 .extend(found.map(|found| (image.clone(), found)));
         }
-        images
+        Ok(images)
     }
 
     /// Sets the digests and platforms in a specification.
@@ -163,11 +172,16 @@ impl Images {
     }
 }
 
-/// The image that a service has under this name.
+/// The image that a service has under this name. A name with a digest matches only that digest.
 fn known(spec: &ServiceSpec, image: &str) -> Option<ResolvedImage> {
+    let has_digest = image.contains('@');
     let name = |image: &str| {
         let reference = image.parse::<ImageReference>().ok()?;
-        Some(reference.tagged().unpinned())
+        Some(if has_digest {
+            reference
+        } else {
+            reference.tagged().unpinned()
+        })
     };
     let wanted = name(image)?;
     let mut containers = spec.task.containers.iter();
@@ -181,6 +195,25 @@ fn known(spec: &ServiceSpec, image: &str) -> Option<ResolvedImage> {
     })
 }
 
+/// The warning for a tag that keeps its digest. It is an error if the user expects the tag to have moved.
+fn kept_digest(image: &str, reason: &str, needs_current: bool) -> Result<String, Status> {
+    let is_latest = image
+        .parse()
+        .is_ok_and(|name: ImageReference| name.is_latest());
+    let (image, reason) = (printable(image), printable(reason));
+    let problem =
+        format!("the registry cannot resolve image {image} ({reason}), so it keeps its old digest");
+    if needs_current || is_latest {
+        return Err(Status::failed_precondition(format!(
+            "{problem}, and nothing was changed: try again later; to make the other changes now, deploy a stack with \
+             --resolve-image changed, or update a service without --image"
+        )));
+    }
+    Ok(format!(
+        "warning: {problem}: if the tag has moved, try again later"
+    ))
+}
+
 /// Docker's warning, with the reason.
 fn warning(image: &str, reason: &str) -> String {
     let (image, reason) = (printable(image), printable(reason));
@@ -191,4 +224,56 @@ fn warning(image: &str, reason: &str) -> String {
          versions of the image.\n\
          Reason: {reason}\n"
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_failure_of_the_registry_is_never_silent() {
+        let spec = |image: &str| {
+            let image = match image.split_once('@') {
+                Some((name, digit)) => format!("{name}@sha256:{}", digit.repeat(64)),
+                None => image.to_owned(),
+            };
+            let mut spec = swarmlet_core::fixtures::spec("ng");
+            spec.task.containers[0].image = image;
+            spec.normalize();
+            spec
+        };
+        let fails: ResolveImage = Box::new(|_, _| Box::pin(async { Err("no route".to_owned()) }));
+        let resolve = OnceLock::from(fails);
+        for (old, new, needs_current_digest, expected) in [
+            ("ng:1@a", "ng:1", false, Some(("ng:1@a", 1))),
+            ("ng:1@a", "ng:1", true, None),
+            ("ng:latest@a", "ng", false, None),
+            ("ng:latest@a", "ng:latest", false, None),
+            ("ng", "ng", true, Some(("ng", 1))),
+            ("ng:1@a", "ng:2", true, Some(("ng:2", 1))),
+            ("ng:1@a", "ng:1@b", true, Some(("ng:1@b", 0))),
+        ] {
+            let query = v1::ImageQuery {
+                needs_current_digest,
+                ..v1::ImageQuery::default()
+            };
+            let mut wanted = spec(new);
+            match (
+                Images::resolve(&resolve, query, &wanted, Some(&spec(old))).await,
+                expected,
+            ) {
+                (Ok(images), Some((image, warnings))) => {
+                    images.set(&mut wanted);
+                    assert_eq!(wanted.task, spec(image).task);
+                    assert_eq!(
+                        images.warnings.concat().matches("no route").count(),
+                        warnings,
+                        "{old} {new}"
+                    );
+                }
+                (Err(refusal), None) => assert!(refusal.message().contains("no route")),
+                (found, _) => panic!("{old} {new}: {found:?}"),
+            }
+        }
+    }
 }

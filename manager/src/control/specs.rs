@@ -10,7 +10,6 @@ use swarmlet_core::state::State;
 use swarmlet_core::{anonymous_data, untied_writers};
 use swarmlet_core::{aws_roles, data_warnings, hosts, release, secret_variables};
 use swarmlet_proto::v1;
-use swarmlet_proto::v1::update_service_request::Change;
 use tokio::time::timeout;
 use tonic::{Code, Status};
 
@@ -33,8 +32,7 @@ impl ControlService {
         };
         let before = &resolve::service(state, &request.id)?.spec;
         let spec = services::changed(state, self.features, before, change)?;
-        let replaced = matches!(change, Change::Spec(_)).then_some(before);
-        Ok(Images::resolve(&self.resolve_image, query, &spec, replaced).await)
+        Images::resolve(&self.resolve_image, query, &spec, Some(before)).await
     }
 
     /// Tries the IAM roles of a service that is about to change. The change itself reports other errors.
@@ -60,7 +58,7 @@ impl ControlService {
         let mut spec = services::validated(state, self.features, None, spec)?;
         try_roles(state, None, &spec).await?;
         let images = match request.images {
-            Some(query) => Images::resolve(&self.resolve_image, query, &spec, None).await,
+            Some(query) => Images::resolve(&self.resolve_image, query, &spec, None).await?,
             None => Images::default(),
         };
         images.set(&mut spec);

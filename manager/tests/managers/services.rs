@@ -310,7 +310,7 @@ async fn a_new_specification_keeps_credentials_and_the_digest_of_an_unchanged_ta
     assert_eq!(created.into_inner().warnings, [""; 0]);
 
     let again = change(&manager, Change::Spec((&spec).into()), true).await;
-    assert_eq!((again.changed, again.warnings.len()), (false, 0));
+    assert_eq!((again.changed, again.warnings.len()), (false, 1));
     let state = manager.manager.state();
     let stored = &state.service_named("ng").unwrap().spec.task.containers[0];
     assert_eq!(stored.image, pinned);

@@ -59,8 +59,12 @@ impl DockerRuntime {
         let verdict = self
             .with_login(image, auth, |auth| self.pull_once(scope, image, auth))
             .await?;
-        verdict
-            .map_err(|reason| RuntimeError::Rejected(format!("No such image: {image} ({reason})")))
+        verdict.map_err(|reason| {
+            RuntimeError::Rejected(match super::resolve::rate_limit(&reason) {
+                Some(limit) => format!("cannot pull image {image}: {limit}"),
+                None => format!("No such image: {image} ({reason})"),
+            })
+        })
     }
 
     async fn pull_once(

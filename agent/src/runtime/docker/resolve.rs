@@ -36,7 +36,9 @@ impl DockerRuntime {
             RuntimeError::Unavailable(format!("no response within {seconds} s"))
         };
         let answer = tokio::time::timeout(RESOLVE_DEADLINE, asked).await;
-        let found = answer.map_err(late)??.map_err(RuntimeError::Refused)?;
+        let found = answer
+            .map_err(late)??
+            .map_err(|reason| RuntimeError::Refused(rate_limit(&reason).unwrap_or(reason)))?;
         resolved(reference, found).map(Some)
     }
 
@@ -55,6 +57,20 @@ impl DockerRuntime {
             .await?;
         Ok(answer.value().map_err(|error| error.to_string()))
     }
+}
+
+/// Explains a registry's refusal if it is a rate limit. The engine passes on only the registry's text.
+pub(super) fn rate_limit(reason: &str) -> Option<String> {
+    let text = reason.to_ascii_lowercase();
+    let signs = [
+        "toomanyrequests",
+        "too many requests",
+        "rate limit",
+        "http 429",
+    ];
+    signs.iter().any(|sign| text.contains(sign)).then(|| {
+        format!("the registry's rate limit is reached: wait, or log in and use --with-registry-auth; {reason}")
+    })
 }
 
 fn resolved(
@@ -133,5 +149,31 @@ mod tests {
         // A path needs no registry.
         let path = runtime.resolve_image("/usr/bin/ng", None).await;
         assert_eq!(path, Ok(None));
+    }
+
+    #[tokio::test]
+    async fn a_rate_limit_is_named() {
+        use crate::runtime::docker::fake_engine::{self, http};
+        for (reason, is_limit) in [
+            ("toomanyrequests: Rate exceeded", true),
+            ("unexpected status: 429 Too Many Requests", true),
+            ("error parsing HTTP 429 response body", true),
+            ("manifest for ng:429 not found", false),
+        ] {
+            let body = serde_json::json!({"message": reason}).to_string();
+            let (runtime, _, _directory) =
+                fake_engine::runtime(move |_| http(("500 Error", &body)));
+            let error = runtime
+                .resolve_image("ng", None)
+                .await
+                .unwrap_err()
+                .to_string();
+            assert_eq!(
+                error.starts_with("the registry's rate limit"),
+                is_limit,
+                "{error}"
+            );
+            assert!(error.contains(reason), "{error}");
+        }
     }
 }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::projection::Projection;
 use super::{Action, Object, Step};
 use crate::difference::{between, between_files, between_networks, between_nodes};
-use crate::model::{NodeId, Service, ServiceId, Task};
+use crate::model::{ImageReference, NodeId, Service, ServiceId, Task};
 use crate::orchestrator::task_list::TaskList;
 use crate::orchestrator::{self, slot};
 use crate::state::State;
@@ -187,7 +187,36 @@ fn step(
                 true => Action::Move,
                 false => Action::Replace,
             };
-            step(action, from, node(new.placed), None)
+            step(
+                action,
+                from,
+                node(new.placed),
+                only_digests(service, before),
+            )
         }
     }
+}
+
+/// The reason for a replacement that no change of a file explains: a tag has moved in its registry.
+fn only_digests(service: &Service, task: &Task) -> Option<String> {
+    let mut spec = task.spec.with_sources_of(&service.spec.task).into_owned();
+    let mut moved = Vec::new();
+    for (old, new) in spec
+        .containers
+        .iter_mut()
+        .zip(&service.spec.task.containers)
+    {
+        let [old_tag, new_tag] = [&old.image, &new.image].map(|image| {
+            image
+                .parse::<ImageReference>()
+                .ok()
+                .map(|image| image.tagged().unpinned())
+        });
+        if old.image != new.image && old_tag == new_tag && new.stored_image.is_none() {
+            moved.push(new_tag?.to_string());
+            old.image.clone_from(&new.image);
+        }
+    }
+    (!moved.is_empty() && service.spec.makes(&spec, &task.ports))
+        .then(|| format!("only the digest of {} has changed", moved.join(", ")))
 }

@@ -384,3 +384,23 @@ fn an_update_of_many_tasks_is_planned_in_fewer_rounds() {
         assert_eq!(projection::rounds(tasks), rounds, "{tasks} tasks");
     }
 }
+
+#[test]
+fn a_task_that_only_a_digest_replaces_says_so() {
+    let world = running(1, 1);
+    for (tag, forced, reason) in [
+        ("latest", 0, " only the digest of whoami:latest has changed"),
+        ("latest", 1, ""),
+        ("2", 0, ""),
+    ] {
+        let change = update(&world, |spec| {
+            spec.task.containers[0].image = format!("whoami:{tag}@sha256:{}", "1".repeat(64));
+            spec.task.force_update = forced;
+        });
+        check(
+            &world,
+            &[change],
+            &["update service ng", &format!("replace ng.1 n1 n1{reason}")],
+        );
+    }
+}

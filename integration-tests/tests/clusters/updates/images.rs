@@ -159,6 +159,46 @@ fn resolve_image_decides_which_tags_a_deployment_follows() -> Result<()> {
 }
 
 #[test]
+fn a_kept_digest_is_noted_warned_of_or_refused() -> Result<()> {
+    let cluster = Cluster::start(1)?;
+    let (host, registry) = (&cluster.hosts[0], cluster.hosts.registry(5000)?);
+    let app = registry.reference("app");
+    let check = |policy: &str, flags: &str, code: u8, text: &str| {
+        let file = format!("services: {{db: {{image: '{app}:a', pull_policy: {policy}}}}}");
+        let said = script(
+            host,
+            &format!("set +e; echo \"{file}\" | s stack deploy {flags} -c - shop; echo code $?"),
+        )?;
+        anyhow::ensure!(
+            said.contains(text) && said.contains(&format!("code {code}")),
+            "{said}"
+        );
+        Ok(())
+    };
+    registry.push("app:a", &server(), 1)?;
+    check("missing", "", 0, "created")?;
+    let before = (cluster.started()?, recorded(&cluster, "shop_db")?);
+    registry.push("app:a", &server(), 2)?;
+    check("missing", "", 0, "keeps its digest")?;
+    check(
+        "missing",
+        "--dry-run --resolve-image always",
+        1,
+        "only the digest",
+    )?;
+    registry.require(CREDENTIALS);
+    check("always", "", 0, "warning: the registry cannot resolve")?;
+    check(
+        "missing",
+        "--resolve-image always",
+        1,
+        "nothing was changed",
+    )?;
+    assert_eq!((cluster.started()?, recorded(&cluster, "shop_db")?), before);
+    Ok(())
+}
+
+#[test]
 fn images_of_other_machines_wait_private_ones_need_credentials_and_local_ones_neither() {
     let cluster = Cluster::start(1).unwrap();
     let registry = cluster.hosts.registry(5001).unwrap();
