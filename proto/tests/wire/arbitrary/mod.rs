@@ -196,12 +196,10 @@ fn service() -> impl Strategy<Value = Service> {
                 former_ports,
                 prefers_start_first,
                 is_retained: removing && waiting,
-                restored_volumes: Vec::from_iter(waiting.then(|| {
-                    swarmlet_core::model::RestoredVolume {
-                        name: "data".to_owned(),
-                        at: updated_at,
-                        earlier_images: vec!["db:1".to_owned()],
-                    }
+                restored_volumes: Vec::from_iter(waiting.then(|| RestoredVolume {
+                    name: "data".to_owned(),
+                    at: updated_at,
+                    earlier_images: vec!["db:1".to_owned()],
                 })),
                 stack_rollback_version: prefers_start_first.then_some(spec_version),
                 failed_requests,
