@@ -227,7 +227,7 @@ fn nothing_kept_is_no_error_and_wiping_it_neither() {
 
 #[test]
 fn the_files_of_every_release_open_whole() {
-    for format in ["format-1", "format-2", "format-3", "format-4"] {
+    for format in ["format-1", "format-2", "format-3", "format-4", "format-5"] {
         let dir = tempfile::tempdir().unwrap();
         let archive = format!("../integration-tests/releases/state/{format}.tar.gz");
         let mut tar = std::process::Command::new("tar");

@@ -67,7 +67,7 @@ jobs:
   report:
     image: busybox
     command: ["true"]
-    triggers: {schedule: [{cron: "* * * * *", timezone: Europe/Berlin}]}
+    triggers: {schedule: [{cron: "* * * jan-dec *", timezone: Europe/Berlin}]}
   tidy:
     image: busybox
     command: ["true"]

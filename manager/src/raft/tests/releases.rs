@@ -28,8 +28,6 @@ const NOT_RECORDED: &[&str] = &[
     // These need managers of two versions.
     "RaiseSchema",
     "RetireFile",
-    // No release has it yet.
-    "NoteFailedRequests",
     // These need EC2.
     "ScaleHosts",
     "SetInstance",
@@ -226,6 +224,21 @@ fn the_fields_of_schema_3_are_recorded() {
             Vec::from_iter(routes.flat_map(|it| it.options.keys())),
             ["allow", "basic-auth", "redirect-to", "response-timeout"]
         );
+    }
+}
+
+#[test]
+fn the_fields_of_schema_4_are_recorded() {
+    for dir in recorded::objects_since(5) {
+        let state = saved_state(dir.path());
+        assert!(state.backup_schedule().unwrap().observed.is_some());
+        let failing = state.service_named("failing").unwrap();
+        assert!(failing.failed_requests.outage.is_some());
+        let spec = &failing.spec;
+        assert!(spec.lb.prefer_zone() && !spec.lb.outlier_detection());
+        assert!(!spec.release.fail_on_5xx());
+        let mut updates = state.services().flat_map(|service| &service.update_status);
+        assert!(updates.any(|update| !update.kept_ports.is_empty()));
     }
 }
 
