@@ -18,8 +18,10 @@ const FORMAT_1: &str = "6c5eae19";
 pub(crate) const FORMAT_2: &str = "7270d053";
 /// Version 0.2.0.
 pub(crate) const FORMAT_3: &str = "a314a1f3";
-/// Version 0.3.0, the last release.
+/// Version 0.3.0.
 pub(crate) const FORMAT_4: &str = "7d2f6e97";
+/// Version 0.4.0, the last release.
+pub(crate) const FORMAT_5: &str = "5e13478f";
 
 /// Flags of `service create` that version 0.1.0 does not know.
 const NEW_FEATURE: &str = "--check-http /health --check-host example.com -p 83:80";
@@ -150,6 +152,11 @@ fn check(commit: &str, story: fn(&Cluster, &Path, &Path) -> Result<()>) {
 
 #[test]
 fn hosts_of_the_last_release_are_upgraded_one_by_one_under_load() {
+    check(FORMAT_5, stack::from_format_5);
+}
+
+#[test]
+fn hosts_of_format_4_are_upgraded_one_by_one_under_load() {
     check(FORMAT_4, stack::from_format_4);
 }
 

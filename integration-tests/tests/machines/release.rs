@@ -13,7 +13,7 @@ use swarmlet_integration_tests::{
 };
 
 /// Commit and version of the last release.
-const PREVIOUS: (&str, &str) = ("7d2f6e97", "0.3.0");
+const PREVIOUS: (&str, &str) = ("5e13478f", "0.4.0");
 
 const REPOSITORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 

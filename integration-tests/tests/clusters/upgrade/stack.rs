@@ -56,6 +56,16 @@ secrets:
   staff: {file: ./staff.txt}
 "#;
 
+/// A further service for [`SINCE_FORMAT_4`], with what version 0.4.0 brought.
+const SINCE_FORMAT_5: &str = r#"services:
+  zoned:
+    image: whoami
+    pull_policy: missing
+    ports: [{published: 8443, target: 80, x-tls: own.test, x-passthrough: true}]
+    x-lb-prefer-zone: true
+    x-lb-outlier-detection: false
+    x-update-fail-on-5xx: false"#;
+
 pub(super) fn from_format_3(cluster: &Cluster, old: &Path, new: &Path) -> Result<()> {
     runs_nothing_again(cluster, old, new, "services: {}")?;
     check_forward(cluster, new, "proxy")
@@ -63,6 +73,16 @@ pub(super) fn from_format_3(cluster: &Cluster, old: &Path, new: &Path) -> Result
 
 pub(super) fn from_format_4(cluster: &Cluster, old: &Path, new: &Path) -> Result<()> {
     runs_nothing_again(cluster, old, new, SINCE_FORMAT_4)?;
+    check_format_4(cluster, new)
+}
+
+pub(super) fn from_format_5(cluster: &Cluster, old: &Path, new: &Path) -> Result<()> {
+    let newest = SINCE_FORMAT_4.replace("services:", SINCE_FORMAT_5);
+    runs_nothing_again(cluster, old, new, &newest)?;
+    check_format_4(cluster, new)
+}
+
+fn check_format_4(cluster: &Cluster, new: &Path) -> Result<()> {
     for host in cluster.hosts.iter() {
         for (user, status) in [("ann:public", "200"), ("ann:wrong", "401")] {
             let line = format!(
