@@ -17,6 +17,7 @@ use swarmlet_core::state::State;
 use swarmlet_proto::convert::format_1;
 use tokio::sync::watch;
 
+use super::compaction::LogSize;
 use super::error::RaftError;
 use super::events::Events;
 use super::fingerprint::{Mark, Marks, Repair};
@@ -36,6 +37,7 @@ pub(crate) struct Machine {
     state: watch::Sender<Arc<State>>,
     snapshots: Arc<SnapshotStore>,
     log: LogReader,
+    log_size: LogSize,
     marks: Marks,
     events: Events,
 }
@@ -71,6 +73,7 @@ impl Machine {
             state: watch::Sender::new(Arc::new(state)),
             snapshots: Arc::new(snapshots),
             log,
+            log_size: LogSize::default(),
             marks: Marks::new(),
         })
     }
@@ -122,6 +125,11 @@ impl Machine {
         self.snapshots.written()
     }
 
+    /// Watches the index up to which the log must be purged because of its size.
+    pub(crate) fn purges(&self) -> watch::Receiver<u64> {
+        self.log_size.purges()
+    }
+
     pub(crate) fn watch(&self) -> watch::Receiver<Arc<State>> {
         self.state.subscribe()
     }
@@ -159,6 +167,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
                     })?;
                     let events = observer.events(state, &proposal, &outcome.results);
                     self.events.push(state.version(), events);
+                    self.log_size.note_applied(log_id.index, payload.0.len());
                     outcome
                 }
                 EntryPayload::Membership(membership) => {

@@ -9,7 +9,7 @@
 //!                        │  ╲──→ network ─→ server of another manager
 //!                        ↓
 //!                     machine ─→ watch_state
-//!                        ╰────→ snapshot ──→ (sealed, every 10,000 entries)
+//!                        ╰────→ snapshot ──→ (sealed, every 10,000 entries or 32 MiB)
 //! ```
 //!
 //! Guarantees:
@@ -31,6 +31,7 @@
 
 mod batch;
 mod blocking;
+mod compaction;
 mod config;
 mod disk_space;
 mod duplicate;

@@ -26,7 +26,7 @@ use super::peer_liveness::PeerLiveness;
 use super::storage::{self, Expect};
 use super::time::Time;
 use super::types::Consensus;
-use super::{Inner, Raft, blocking, duplicate, reserve};
+use super::{Inner, Raft, blocking, compaction, duplicate, reserve};
 
 impl Raft {
     /// Opens the log and starts participating. `dialer` creates a channel to another manager that connects on first
@@ -49,8 +49,8 @@ impl Raft {
         let (mut store, machine) = open_storage(&config).await?;
         store.purge_after(machine.written());
         let (state, marks, events) = (machine.watch(), machine.marks(), machine.events());
-        let patience = patience(&config);
-        let liveness = Arc::new(PeerLiveness::new(raft_id, patience));
+        let purges = machine.purges();
+        let liveness = Arc::new(PeerLiveness::new(raft_id, patience(&config)));
         let incarnation = Incarnation::open(&config.dir, config.incarnation, state.clone())?;
         let incarnation = Arc::new(incarnation);
         let time = Arc::new(Time::new(state.clone()));
@@ -117,7 +117,7 @@ impl Raft {
         let raft = Self {
             inner: Arc::new(inner),
         };
-        raft.spawn_tasks(&config, shortest..lease, leadership);
+        raft.spawn_tasks(&config, shortest..lease, leadership, purges);
         Ok(raft)
     }
 
@@ -127,6 +127,7 @@ impl Raft {
         config: &RaftConfig,
         pause: Range<Duration>,
         leadership: watch::Sender<Leadership>,
+        purges: watch::Receiver<u64>,
     ) {
         let (inner, stop) = (&self.inner, || self.inner.stop.clone());
         let election = Election {
@@ -142,6 +143,8 @@ impl Raft {
         tokio::spawn(inner.marks.clone().run(stop()));
         let incarnation = Arc::clone(&inner.incarnation);
         tokio::spawn(end_of_part(incarnation, inner.consensus.clone(), stop()));
+        let compaction = compaction::run(inner.consensus.clone(), purges);
+        tokio::spawn(stop().run_until_cancelled_owned(compaction));
         // Two tasks on the same beat would wake a second thread.
         let (watched, disks) = (Arc::clone(&inner.liveness), self.clone().watch_disks());
         let both = async move { tokio::join!(watched.slack.watch(), disks) };

@@ -171,3 +171,24 @@ async fn timings_that_contradict_each_other_are_refused() {
     let refused = Raft::open(config, network.dialer(address(1))).await;
     assert!(matches!(refused, Err(RaftError::Timings(_))), "{refused:?}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_few_large_entries_are_compacted() {
+    let mut cluster = Cluster::in_memory(1, 10_000, 1).await;
+    // The state rejects the repetitions, and stays small.
+    for _ in 0..40 {
+        let proposed = cluster.raft(1).propose(vec![add_large(1, 900_000)]);
+        proposed.await.unwrap();
+    }
+    let mut metrics = cluster.raft(1).inner.consensus.metrics();
+    let purged = metrics.wait_for(|now| now.purged.is_some_and(|id| id.index >= 32));
+    assert!(
+        tokio::time::timeout(PATIENCE, purged)
+            .await
+            .unwrap()
+            .is_ok()
+    );
+    cluster.add(2).await;
+    cluster.restart(1).await;
+    cluster.agree(2).await;
+}
