@@ -267,6 +267,11 @@ impl Connection {
         self.tries > 0
     }
 
+    /// Whether the client has sent its end (FIN).
+    pub(crate) fn has_client_hung_up(&self) -> bool {
+        self.client.hung_up
+    }
+
     /// Bytes moved since the last call.
     pub(crate) fn take_moved(&mut self) -> Moved {
         Moved {

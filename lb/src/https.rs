@@ -18,7 +18,7 @@
 //!
 //! - A request holds a lease; a kept connection does not. A drain therefore waits for requests and tunnels only.
 //! - Each request uses the current table, however old its connection is.
-//! - Each request is reported exactly once, when it ends (`exchange.rs`).
+//! - Each request is reported exactly once, when it ends (`exchange.rs`). It has one outcome (`port/outcome.rs`).
 //! - The balancer writes the framing, `Host` and `X-Forwarded-*` of each request itself. Bytes pass unparsed only after
 //!   an upgrade that both sides agreed to, and never for an upgrade to HTTP/2.
 //! - With passthrough, the endpoint gets every byte of the client's handshake, and no request of another connection.

@@ -41,8 +41,9 @@ mod tests;
 
 use std::{collections::BTreeMap, time::Duration};
 
-use self::evidence::{Evidence, Measure, Sample, Totals, Verdict};
+use self::evidence::{Evidence, Measure, SHORTEST_SILENCE, Sample, Totals, Verdict};
 use crate::{
+    port::RequestOutcome,
     select::{Avoided, EndpointKey, Order, Rotation},
     status::OutlierReason,
 };
@@ -105,7 +106,7 @@ pub(crate) enum Reply {
     Failed,
     /// The client has left first.
     Abandoned,
-    /// The request goes to another connection instead.
+    /// The request proves nothing: it goes to another connection instead, or its client has spoilt it.
     Unsent,
     /// Follows `Good`: the rest of the answer has failed.
     Broken,
@@ -378,6 +379,18 @@ impl Detector {
             {
                 member.release(now);
             }
+        }
+    }
+}
+
+impl Reply {
+    /// A client that leaves early fails no request. But the endpoint was silent while it `waited`, and peers may not be.
+    pub(crate) fn of(outcome: RequestOutcome, waited: Duration) -> Self {
+        match outcome {
+            RequestOutcome::Served => Self::Good,
+            RequestOutcome::Failed => Self::Failed,
+            RequestOutcome::Spoilt if waited < SHORTEST_SILENCE => Self::Unsent,
+            RequestOutcome::Unanswered | RequestOutcome::Spoilt => Self::Abandoned,
         }
     }
 }

@@ -8,6 +8,7 @@
 mod affinity;
 mod endpoint;
 mod finished;
+mod outcome;
 mod outliers;
 mod persistence;
 mod requests;
@@ -33,7 +34,8 @@ use arc_swap::{ArcSwap, Guard};
 pub(crate) use self::{
     affinity::{Affinity, Visitor},
     endpoint::{Endpoint, Lease, find_removed},
-    finished::Finished,
+    finished::{Finished, OpenRequestKey},
+    outcome::{RequestEvent, RequestOutcome, SentRequest, UploadProgress, UploadState},
     split::Splits,
     wait::{Presence, Wait},
     watch::Watch,
@@ -454,8 +456,8 @@ impl Port {
         let choice = self.lock();
         let endpoints = choice.tracked.values().map(|tracked| &tracked.endpoint);
         let used = endpoints.filter_map(|endpoint| {
-            let counts = endpoint.results.read();
-            (counts.requests > 0).then(|| (endpoint.id.clone(), counts))
+            let counts = endpoint.results.read(Instant::now());
+            (counts.waits.sent > 0).then(|| (endpoint.id.clone(), counts))
         });
         used.collect()
     }

@@ -14,7 +14,7 @@ pub use self::kernel_path::{
     Forwarding, KernelEndpoint, KernelListener, KernelNetwork, KernelPathStatus, KernelTotals, Path,
 };
 pub use self::outlier::{NetworkOutlier, OutlierReason};
-pub use self::request::{EndpointRequests, RecentRequest, RequestQuery, Served};
+pub use self::request::{EndpointRequests, EndpointWaits, RecentRequest, RequestQuery, Served};
 pub use self::route::{RequestCounts, RouteStatus};
 use crate::{
     settings::InForce,

@@ -43,7 +43,12 @@ pub(super) async fn traffic(
 pub(super) async fn task_requests(control: &Path) -> Option<BTreeMap<TaskId, RequestTotals>> {
     let mut tasks: BTreeMap<TaskId, RequestTotals> = BTreeMap::new();
     let listeners = served(control).await?.into_iter();
-    for (id, EndpointRequests { requests, errors }) in listeners.flat_map(|served| served.endpoints)
+    for (
+        id,
+        EndpointRequests {
+            requests, errors, ..
+        },
+    ) in listeners.flat_map(|served| served.endpoints)
     {
         // A task with several routes has several endpoints.
         if let Ok(task) = TaskId::parse(&id) {

@@ -5,6 +5,7 @@ use std::{
     pin::Pin,
     sync::Arc,
     task::{Context, Poll, ready},
+    time::{Duration, Instant},
 };
 
 use bytes::Bytes;
@@ -14,6 +15,10 @@ use super::{
     backlog::Entry, client::Client, exchange::Exchange, grpc, pool::Link, seldom::muted,
     sender::Sender, session::Turn,
 };
+use crate::port::{RequestEvent, UploadProgress, UploadState};
+
+/// A shorter pause between two parts of a response is the balancer's work, and not a slow reader.
+const SHORTEST_READ_PAUSE: Duration = Duration::from_millis(20);
 
 type Polled = Poll<Option<io::Result<Frame<Bytes>>>>;
 
@@ -21,7 +26,7 @@ type Polled = Poll<Option<io::Result<Frame<Bytes>>>>;
 pub(super) enum Upload {
     Empty,
     /// The entry is present in HTTP/2. Boxed, because hyper moves a request a dozen times.
-    Streamed(Box<(Incoming, Option<Entry>, Arc<Client>)>),
+    Streamed(Box<(Incoming, Option<Entry>, Arc<Client>, UploadProgress)>),
 }
 
 /// The body of an endpoint's response. It owns the connection to the endpoint, and returns it to
@@ -34,6 +39,8 @@ pub(super) struct Download {
     /// `None` once the endpoint has cut off a gRPC call.
     held: Option<(Link, Turn)>,
     client: Arc<Client>,
+    /// When the client got the latest part, until it asks for the next one.
+    passed_at: Option<Instant>,
     /// The request ends with this body.
     exchange: Option<Exchange>,
 }
@@ -46,7 +53,7 @@ impl Body for Upload {
         let Self::Streamed(streamed) = self.get_mut() else {
             return Poll::Ready(None);
         };
-        let (body, entry, client) = &mut **streamed;
+        let (body, entry, client, progress) = &mut **streamed;
         let polled = poll_held(body, client, cx);
         if let Some(entry) = entry {
             entry.note_taken(match &polled {
@@ -54,16 +61,21 @@ impl Body for Upload {
                 _ => None,
             });
         }
-        let frame = ready!(polled);
-        // A client could forge headers in trailers.
-        if matches!(&frame, Some(Ok(frame)) if frame.is_trailers()) {
-            return Poll::Ready(None);
-        }
-        // hyper reports a stream that was reset with the code NO_ERROR as complete.
-        if frame.is_none() && entry.is_some() && !body.is_end_stream() {
-            return Poll::Ready(Some(Err(io::ErrorKind::UnexpectedEof.into())));
-        }
-        Poll::Ready(frame)
+        let polled = polled.map(|frame| match frame {
+            // A client could forge headers in trailers.
+            Some(Ok(frame)) if frame.is_trailers() => None,
+            // hyper reports a stream that was reset with the code NO_ERROR as complete.
+            None if entry.is_some() && !body.is_end_stream() => {
+                Some(Err(io::ErrorKind::UnexpectedEof.into()))
+            }
+            frame => frame,
+        });
+        progress.set(match polled {
+            Poll::Pending => UploadState::AwaitsClient,
+            Poll::Ready(Some(Err(_))) => UploadState::Broken,
+            Poll::Ready(_) => UploadState::Passed(Instant::now()),
+        });
+        polled
     }
 
     fn is_end_stream(&self) -> bool {
@@ -79,6 +91,7 @@ impl Download {
             awaits_status: false,
             client: Arc::clone(&turn.session.client),
             held: Some((link, turn)),
+            passed_at: None,
             exchange: None,
         }
     }
@@ -109,6 +122,12 @@ impl Body for Download {
 
     fn poll_frame(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Polled {
         let this = self.get_mut();
+        if let Some(pause) = this.passed_at.take().map(|at| at.elapsed())
+            && pause >= SHORTEST_READ_PAUSE
+            && let Some(exchange) = &mut this.exchange
+        {
+            exchange.note_unread(pause);
+        }
         // hyper wakes the connection for the next part of the body, even if it has read the last one and is idle.
         let sender = this.held.as_ref().map(|(link, _)| &link.sender);
         let is_idle = matches!(sender, Some(Sender::Http1(sender)) if sender.is_ready());
@@ -128,6 +147,7 @@ impl Body for Download {
             account(exchange, frame);
             exchange.end_wait();
         }
+        this.passed_at = (!this.is_end_stream()).then(Instant::now);
         Poll::Ready(frame)
     }
 
@@ -162,12 +182,12 @@ impl Drop for Download {
 
 fn account(exchange: &mut Exchange, frame: &io::Result<Frame<Bytes>>) {
     let Ok(frame) = frame else {
-        return exchange.note_failure();
+        return exchange.note_failure(RequestEvent::Error);
     };
     if let Some(bytes) = frame.data_ref() {
         exchange.log(|record| record.body_bytes += bytes.len() as u64);
     } else if frame.trailers_ref().is_some_and(grpc::has_failed) {
-        exchange.note_failure();
+        exchange.note_failure(RequestEvent::CallError);
     }
 }
 

@@ -12,7 +12,10 @@ use super::session::Session;
 use crate::{
     access::{Log, RequestRecord},
     outlier::{self, Reply},
-    port::{Endpoint, Finished, Lease, Port, Visitor, Watch},
+    port::{
+        Endpoint, Finished, Lease, OpenRequestKey, Port, RequestEvent, RequestOutcome, SentRequest,
+        UploadProgress, UploadState, Visitor, Watch,
+    },
     recent::{Buffers, cut},
     status::RecentRequest,
 };
@@ -24,20 +27,33 @@ const ABANDONED: u16 = 499;
 pub(super) struct Exchange {
     begun: Instant,
     route: Option<Arc<Port>>,
-    sent: Option<(Arc<Endpoint>, Instant)>,
-    visitor: Option<Visitor>,
-    /// Present while the client waits for an endpoint of a split.
-    watch: Option<Watch>,
-    /// Present if outlier detection judges the request, with the reply once it was reported.
-    judged: Option<(outlier::Request, Option<Reply>)>,
+    upload: Option<UploadProgress>,
+    attempt: Option<Attempt>,
+    /// How long the client has held up the response.
+    unread_for: Duration,
     /// The endpoint's status, and when it arrived.
     answer: Option<(u16, Instant)>,
     /// The status and latency that the client sees.
     reply: Option<(u16, Duration)>,
+    /// The endpoint has failed the request in a way that the status may not show.
     has_failed: bool,
     logged: Option<(Arc<Log>, Box<RequestRecord>)>,
     /// Present until it is dropped.
     recent: Option<(Arc<Buffers>, Box<RecentRequest>)>,
+}
+
+/// The request at one endpoint.
+struct Attempt {
+    endpoint: Arc<Endpoint>,
+    request: SentRequest,
+    /// Has no meaning while `open` is present.
+    result: Finished,
+    /// Present while the client waits.
+    open: Option<OpenRequestKey>,
+    /// Present while the client waits for an endpoint of a split.
+    watch: Option<Watch>,
+    /// Present if outlier detection judges the request.
+    judged: Option<outlier::Request>,
 }
 
 impl Exchange {
@@ -60,10 +76,9 @@ impl Exchange {
             begun: Instant::now(),
             recent: Some((Arc::clone(&client.worker.recent), recent)),
             route: None,
-            sent: None,
-            visitor: None,
-            watch: None,
-            judged: None,
+            upload: None,
+            attempt: None,
+            unread_for: Duration::ZERO,
             answer: None,
             reply: None,
             has_failed: false,
@@ -97,81 +112,117 @@ impl Exchange {
         self.log(|record| record.service.clone_from(&port.edge().service));
     }
 
+    /// Call it for a request with a body, before the request is sent.
+    pub(super) fn begin_upload(&mut self) -> UploadProgress {
+        let progress = UploadProgress::new(UploadState::Passed(self.begun));
+        self.upload.insert(progress).clone()
+    }
+
     /// If a request is repeated, only its last endpoint counts.
     pub(super) fn note_sent(&mut self, lease: &Lease, at: Instant, visitor: Option<Visitor>) {
-        let endpoint = lease.endpoint();
-        self.judged = lease.note_http_request(at).map(|request| (request, None));
-        self.sent = Some((Arc::clone(endpoint), at));
-        self.watch = endpoint.watch(at, visitor);
-        self.visitor = visitor;
+        let (endpoint, upload) = (Arc::clone(lease.endpoint()), self.upload.clone());
+        let request = SentRequest { at, upload };
+        self.attempt = Some(Attempt {
+            judged: lease.note_http_request(at),
+            open: Some(endpoint.begin_wait(request.clone())),
+            watch: endpoint.watch(&request, visitor),
+            result: Finished {
+                outcome: RequestOutcome::Spoilt,
+                latency: Duration::ZERO,
+                visitor,
+            },
+            endpoint,
+            request,
+        });
     }
 
     /// Takes back [`Exchange::note_sent`]: the endpoint had closed the kept connection.
     pub(super) fn note_unsent(&mut self) {
-        self.sent = None;
-        self.end_wait();
-    }
-
-    /// The client no longer waits for the endpoint: the answer has begun, or the request has failed.
-    pub(super) fn end_wait(&mut self) {
-        self.report_reply(self.answer);
-        if let Some(watch) = self.watch.take() {
-            let answer = self.answer.filter(|_| !self.has_failed);
-            watch.end(answer.map(|(status, _)| status));
-        }
-    }
-
-    /// Tells outlier detection what is new about the request.
-    fn report_reply(&mut self, answer: Option<(u16, Instant)>) {
-        let (Some((request, reported)), Some(port)) = (&mut self.judged, &self.route) else {
-            return;
-        };
-        let reply = match (*reported, answer) {
-            (Some(Reply::Good), _) if self.has_failed => Reply::Broken,
-            (Some(_), _) => return,
-            _ if self.sent.is_none() => Reply::Unsent,
-            (None, Some((..500, _))) if !self.has_failed => Reply::Good,
-            (None, None) if !self.has_failed => Reply::Abandoned,
-            (None, _) => Reply::Failed,
-        };
-        *reported = Some(reply);
-        let head = answer.filter(|_| reply != Reply::Broken);
-        let at = head.map_or_else(Instant::now, |(_, at)| at);
-        port.note_reply(*request, reply, at);
+        self.report(RequestOutcome::Spoilt, Reply::Unsent, Instant::now());
+        self.attempt = None;
     }
 
     pub(super) fn note_answer(&mut self, status: StatusCode) {
         self.answer = Some((status.as_u16(), Instant::now()));
+        if status.as_u16() >= 500 {
+            self.decide(RequestEvent::Error);
+        }
+    }
+
+    /// The client no longer waits: the endpoint's response has begun, if there is one.
+    pub(super) fn end_wait(&mut self) {
+        if self.answer.is_some() {
+            self.decide(RequestEvent::Response);
+        }
     }
 
     pub(super) fn note_reply(&mut self, status: StatusCode) {
-        self.reply = Some((status.as_u16(), self.since(self.begun)));
-    }
-
-    /// The time until the endpoint's answer, or until now if there is none.
-    fn since(&self, start: Instant) -> Duration {
         let end = self.answer.map_or_else(Instant::now, |(_, at)| at);
-        end.duration_since(start)
+        self.reply = Some((status.as_u16(), end.duration_since(self.begun)));
     }
 
-    /// See [`Finished::has_failed`].
-    pub(super) fn note_failure(&mut self) {
-        self.has_failed = true;
+    /// The client has taken this long to accept a part of the response.
+    pub(super) fn note_unread(&mut self, pause: Duration) {
+        self.unread_for += pause;
+    }
+
+    /// The response is missing, invalid or incomplete, or has a gRPC error. The client may be the cause.
+    pub(super) fn note_failure(&mut self, event: RequestEvent) {
+        self.decide(event);
+        let has_failed = |attempt: &Attempt| attempt.result.outcome == RequestOutcome::Failed;
+        self.has_failed = self.attempt.as_ref().is_none_or(has_failed);
+    }
+
+    /// The first event decides the outcome. Later ones can only make a served request fail.
+    fn decide(&mut self, event: RequestEvent) {
+        let Some(attempt) = &mut self.attempt else {
+            return;
+        };
+        let (request, head_at) = (&attempt.request, self.answer.map(|(_, at)| at));
+        if attempt.open.is_some() {
+            let began_at = head_at.filter(|_| event == RequestEvent::Response);
+            let now = began_at.unwrap_or_else(Instant::now);
+            let (outcome, waited) = (
+                request.outcome(event, self.unread_for, now),
+                request.waited(now),
+            );
+            let head_at = head_at.filter(|_| outcome != RequestOutcome::Spoilt);
+            attempt.result.latency = head_at.map_or(waited, |at| at.duration_since(request.at));
+            self.report(outcome, Reply::of(outcome, waited), now);
+        } else if matches!(event, RequestEvent::Error | RequestEvent::CallError)
+            && attempt.result.outcome == RequestOutcome::Served
+            && request.outcome(event, self.unread_for, Instant::now()) == RequestOutcome::Failed
+        {
+            self.report(RequestOutcome::Failed, Reply::Broken, Instant::now());
+        }
+    }
+
+    /// Passes an outcome to everything that judges the endpoint.
+    fn report(&mut self, outcome: RequestOutcome, reply: Reply, now: Instant) {
+        let Some(attempt) = &mut self.attempt else {
+            return;
+        };
+        attempt.result.outcome = outcome;
+        if let Some(key) = attempt.open.take() {
+            attempt.endpoint.end_wait(key, outcome, now);
+        }
+        if let Some(watch) = attempt.watch.take() {
+            watch.end(outcome, self.answer.map(|(status, _)| status));
+        }
+        if let Some((request, port)) = attempt.judged.zip(self.route.as_ref()) {
+            port.note_reply(request, reply, now);
+        }
     }
 }
 
 impl Drop for Exchange {
     fn drop(&mut self) {
         // A head whose body has not begun is no answer.
-        self.report_reply(self.answer.filter(|(status, _)| *status >= 500));
-        if let Some((endpoint, at)) = &self.sent {
-            endpoint.note_request(Finished {
-                status: self.answer.map(|(status, _)| status),
-                latency: self.since(*at),
-                has_failed: self.has_failed,
-                visitor: self.visitor,
-            });
+        self.decide(RequestEvent::ClientLeft);
+        if let Some(attempt) = &self.attempt {
+            attempt.endpoint.note_request(attempt.result);
         }
+        let endpoint = self.attempt.as_ref().map(|attempt| &attempt.endpoint);
         let (status, latency) = self
             .reply
             .unwrap_or_else(|| (ABANDONED, self.begun.elapsed()));
@@ -183,7 +234,7 @@ impl Drop for Exchange {
             if let Some(port) = &self.route {
                 recent.service.push_str(&port.edge().service);
             }
-            if let Some((endpoint, _)) = &self.sent {
+            if let Some(endpoint) = endpoint {
                 recent.endpoint.push_str(&endpoint.id);
             }
             recent.status = status;
@@ -192,7 +243,6 @@ impl Drop for Exchange {
             buffers.end(recent);
         }
         if let Some((log, mut record)) = self.logged.take() {
-            let endpoint = self.sent.as_ref().map(|(endpoint, _)| endpoint);
             record.endpoint = endpoint.map(|endpoint| endpoint.id.clone());
             record.address = endpoint.map(|endpoint| endpoint.address);
             record.status = status;

@@ -28,7 +28,7 @@ use super::{
     target::Route,
     upstream::send,
 };
-use crate::pages::Answer;
+use crate::{pages::Answer, port::RequestEvent};
 
 /// The response of the balancer itself, or of an endpoint. hyper moves it many times, so the large body is boxed.
 pub(super) type Reply = Response<Either<Full<Bytes>, Box<Download>>>;
@@ -45,8 +45,10 @@ pub(super) async fn answer(
     let forwarded = forward(&session, request, entry, &mut exchange).await;
     let mut reply = forwarded.unwrap_or_else(|refusal| {
         tracing::debug!(port = %session.client.gate.port.listen(), %refusal, "request failed");
-        if matches!(refusal, Refusal::Response(_) | Refusal::Late) {
-            exchange.note_failure();
+        match refusal {
+            Refusal::Response(_) => exchange.note_failure(RequestEvent::Error),
+            Refusal::Late => exchange.note_failure(RequestEvent::Timeout),
+            _ => {}
         }
         // After a new table, only a new connection may reach the right listener.
         is_last = true;
@@ -123,7 +125,7 @@ async fn forward(
         if is_grpc && grpc::has_status(&head.headers) {
             body.end_with_head();
             if grpc::has_failed(&head.headers) {
-                exchange.note_failure();
+                exchange.note_failure(RequestEvent::CallError);
             }
         } else if is_grpc && head.status == StatusCode::OK {
             body.await_status();
@@ -155,7 +157,7 @@ fn prepare(
         let client = Arc::clone(&session.client);
         (
             body.size_hint().exact(),
-            Upload::Streamed(Box::new((body, entry, client))),
+            Upload::Streamed(Box::new((body, entry, client, exchange.begin_upload()))),
         )
     };
     let origin = Origin {

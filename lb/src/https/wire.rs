@@ -220,8 +220,9 @@ impl AsyncRead for Wire {
         read?;
         let received = room - buffer.remaining();
         state.has_answered |= received > 0;
-        state.is_half_closed |= received == 0 && room > 0;
-        if let Some((lease, _)) = state.user.as_ref().filter(|_| received == 0 && room > 0) {
+        let is_first_end = received == 0 && room > 0 && !state.is_half_closed;
+        state.is_half_closed |= is_first_end;
+        if let Some((lease, _)) = state.user.as_ref().filter(|_| is_first_end) {
             lease.note_endpoint_end();
         }
         state.count(0, received);

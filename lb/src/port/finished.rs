@@ -1,39 +1,48 @@
 //! What an endpoint learns about the HTTP requests that were sent to it.
 
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use super::{Endpoint, Visitor};
-use crate::{outlier::Reply, status::EndpointRequests};
+use slab::Slab;
+
+use super::{Endpoint, RequestOutcome, SentRequest, Visitor, watch::lock};
+use crate::{
+    outlier::Reply,
+    status::{EndpointRequests, EndpointWaits},
+};
 
 /// The result of one HTTP request at one endpoint.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Finished {
-    /// The status of the endpoint's response. `None` if there was none: the endpoint has failed,
-    /// or the client has left.
-    pub(crate) status: Option<u16>,
-    /// From sending the request to the head of the response, or to the end if there was none.
+    pub(crate) outcome: RequestOutcome,
+    /// From sending the request to the head of the response. Without a response, how long the client has waited.
     pub(crate) latency: Duration,
-    /// The endpoint sent no valid response or an incomplete body, or its gRPC status is one that
-    /// corresponds to 5xx. Never the fault of the client.
-    pub(crate) has_failed: bool,
     /// Present if a cookie keeps the client on the endpoint.
     pub(crate) visitor: Option<Visitor>,
 }
 
-/// The requests of one endpoint. Each increments one counter, so that no reading has more errors than requests.
+/// Must be returned to [`Endpoint::end_wait`].
+#[derive(Debug)]
+pub(crate) struct OpenRequestKey(usize);
+
+/// The requests of one endpoint.
 #[derive(Debug, Default)]
 pub(super) struct Results {
+    /// A request increments either this or `errors`, so that no reading has more errors than requests.
     good: AtomicU64,
     errors: AtomicU64,
     /// One bit for each of the last eight requests, set if it has failed.
     latest: AtomicU8,
+    waits: Mutex<Waits>,
 }
 
-impl Finished {
-    pub(super) fn is_error(self) -> bool {
-        self.has_failed || self.status.is_some_and(|status| status >= 500)
-    }
+/// A reading finds the overdue requests, so no request needs a timer.
+#[derive(Debug, Default)]
+struct Waits {
+    totals: EndpointWaits,
+    /// An entry becomes `None` once it has counted as unanswered.
+    open: Slab<Option<SentRequest>>,
 }
 
 impl Results {
@@ -47,21 +56,48 @@ impl Results {
         self.latest.load(Ordering::Relaxed).count_ones() > 1
     }
 
-    pub(super) fn read(&self) -> EndpointRequests {
+    pub(super) fn read(&self, now: Instant) -> EndpointRequests {
+        let Waits { totals, open } = &mut *lock(&self.waits);
+        for (_, entry) in open.iter_mut() {
+            let overdue = entry.take_if(|request| request.is_overdue(now));
+            totals.unanswered += u64::from(overdue.is_some());
+        }
         let errors = self.errors.load(Ordering::Relaxed);
-        let requests = self.good.load(Ordering::Relaxed) + errors;
-        EndpointRequests { requests, errors }
+        EndpointRequests {
+            requests: self.good.load(Ordering::Relaxed) + errors,
+            errors,
+            waits: *totals,
+        }
     }
 }
 
 impl Endpoint {
+    pub(crate) fn begin_wait(&self, request: SentRequest) -> OpenRequestKey {
+        let mut waits = lock(&self.results.waits);
+        waits.totals.sent += 1;
+        OpenRequestKey(waits.open.insert(Some(request)))
+    }
+
+    pub(crate) fn end_wait(&self, key: OpenRequestKey, outcome: RequestOutcome, now: Instant) {
+        let Waits { totals, open } = &mut *lock(&self.results.waits);
+        if let Some(request) = open.try_remove(key.0).flatten() {
+            let is_unanswered = outcome == RequestOutcome::Unanswered || request.is_overdue(now);
+            totals.unanswered += u64::from(is_unanswered);
+        }
+        match outcome {
+            RequestOutcome::Served | RequestOutcome::Failed => totals.answered += 1,
+            RequestOutcome::Unanswered => totals.abandoned += 1,
+            RequestOutcome::Spoilt => {}
+        }
+    }
+
     /// Called once for each request that was sent, when its response has ended. Failed connects are
     /// not requests: see [`Lease::count_failure`](super::Lease::count_failure).
     pub(crate) fn note_request(&self, finished: Finished) {
-        if finished.is_error() {
+        if finished.outcome == RequestOutcome::Failed {
             self.results.errors.fetch_add(1, Ordering::Relaxed);
             self.results.note_latest(Reply::Failed);
-        } else if finished.status.is_some() {
+        } else if finished.outcome == RequestOutcome::Served {
             self.results.good.fetch_add(1, Ordering::Relaxed);
             self.results.note_latest(Reply::Good);
         }

@@ -150,7 +150,7 @@ impl Lease {
         progress == AWAITS_CLIENT || (progress < AWAITS_CLIENT && side == Side::Client)
     }
 
-    /// Records that the endpoint has closed or reset the connection.
+    /// Records that the endpoint has reset the connection, or has closed it before the client did.
     pub(crate) fn note_endpoint_end(&self) {
         self.end_first_bytes(Reply::Failed);
     }

@@ -15,11 +15,12 @@ use std::{
 };
 
 use super::{
-    Endpoint, Finished, Port, Visitor,
+    Endpoint, Finished, Port, RequestOutcome, Visitor,
     endpoint::Counters,
+    outcome::UNANSWERED_AFTER,
     state::Choice,
     tally::{Tallies, Tally, count},
-    watch::{LONG, Mark, Watched},
+    watch::{Mark, Watched},
 };
 use crate::{
     random::random,
@@ -244,10 +245,10 @@ impl Endpoint {
         };
         let tally = membership.tally();
         count(&tally.requests);
-        if finished.is_error() {
+        if finished.outcome == RequestOutcome::Failed {
             count(&tally.errors);
         }
-        if finished.latency >= LONG {
+        if finished.latency >= UNANSWERED_AFTER {
             tally.watched.count_held();
         }
         if membership.is_timed() {
@@ -264,7 +265,7 @@ mod tests {
 
     use super::*;
     use crate::table::GroupCounts;
-    use crate::{event::Hub, health::Outcome};
+    use crate::{event::Hub, health::Outcome, port::SentRequest};
 
     fn split(round: u64, percent: u32) -> Split {
         Split {
@@ -343,8 +344,9 @@ mod tests {
             let lease = port(&["new"], "round_robin", &splits)
                 .choose(&[], || None)
                 .unwrap();
-            let ago = |seconds| Instant::now() - Duration::from_secs(seconds);
-            let open = [0, 1, 6].map(|seconds| lease.endpoint().watch(ago(seconds), None));
+            let ago =
+                |seconds| SentRequest::without_body(Instant::now() - Duration::from_secs(seconds));
+            let open = [0, 1, 6].map(|seconds| lease.endpoint().watch(&ago(seconds), None));
             let read = |splits: &Splits| {
                 let answers = splits.counts()[0].new.answers.unwrap();
                 [answers.pending, answers.waiting, answers.abandoned]
@@ -352,7 +354,7 @@ mod tests {
             assert_eq!(read(&splits), [2, 1, 0]);
             assert_eq!(read(&splits.next(&[split(2, 100)])), [0; 3]);
             lease.endpoint().set_membership(None);
-            assert!(lease.endpoint().watch(ago(0), None).is_none());
+            assert!(lease.endpoint().watch(&ago(0), None).is_none());
             drop(open);
             assert_eq!(read(&splits), [0, 0, abandoned]);
         }
@@ -370,12 +372,15 @@ mod tests {
         let splits = Splits::default().next(&[split(1, 100)]);
         let port = port(&["new"], "round_robin", &splits);
         let lease = port.choose(&[], || None).unwrap();
-        for (status, ms) in [(Some(404), 50), (Some(503), 51), (None, 300)] {
+        for (outcome, ms) in [
+            (RequestOutcome::Served, 50),
+            (RequestOutcome::Failed, 51),
+            (RequestOutcome::Spoilt, 300),
+        ] {
             lease.endpoint().note_request(Finished {
                 visitor: None,
-                status,
+                outcome,
                 latency: Duration::from_millis(ms),
-                has_failed: false,
             });
         }
         lease.endpoint().compare_refusal();

@@ -12,17 +12,13 @@ use std::{
     time::{Duration, Instant},
 };
 
-use super::{Endpoint, Visitor, split::Membership};
+use super::{
+    Endpoint, RequestOutcome, SentRequest, Visitor, outcome::SHORTEST_TIMEOUT, split::Membership,
+};
 use crate::{connection::Moved, table::Answers};
 
-/// An open request counts as unanswered after this time. Few healthy programs pause for so long.
-pub(super) const LONG: Duration = Duration::from_secs(5);
-
-/// A client that leaves after this time has given up: it is just below a timeout of one second.
-const PATIENT: Duration = Duration::from_millis(800);
-
-/// The same during the warm-up, which excuses slow answers.
-const PATIENT_AT_FIRST: Duration = Duration::from_millis(2_500);
+/// How long a client must have waited before it gives up during the warm-up, which excuses slow answers.
+const WARM_UP_TIMEOUT: Duration = Duration::from_millis(2_500);
 
 /// The requests of one group in one round.
 #[derive(Debug, Default)]
@@ -31,8 +27,7 @@ pub(super) struct Watched(Mutex<Requests>);
 #[derive(Debug, Default)]
 struct Requests {
     ended: Answers,
-    /// When each open request was sent.
-    open: HashMap<u64, Instant>,
+    open: HashMap<u64, SentRequest>,
     last_key: u64,
 }
 
@@ -54,7 +49,7 @@ pub(super) struct Mark(AtomicU32);
 impl Watched {
     pub(super) fn read(&self, now: Instant) -> Answers {
         let requests = lock(&self.0);
-        let is_long = |sent: &&Instant| now.duration_since(**sent) >= LONG;
+        let is_long = |sent: &&SentRequest| sent.is_overdue(now);
         let waiting = requests.open.values().filter(is_long).count();
         Answers {
             waiting: waiting as u64,
@@ -70,39 +65,41 @@ impl Watched {
 
 impl Endpoint {
     /// Begins to follow a request, if the endpoint is part of a split.
-    pub(crate) fn watch(&self, sent: Instant, visitor: Option<Visitor>) -> Option<Watch> {
+    pub(crate) fn watch(&self, sent: &SentRequest, visitor: Option<Visitor>) -> Option<Watch> {
         let membership = self.membership_for(visitor)?;
         let mut requests = lock(&membership.watched().0);
         requests.last_key += 1;
         let key = requests.last_key;
-        requests.open.insert(key, sent);
+        requests.open.insert(key, sent.clone());
         drop(requests);
         Some(Watch { membership, key })
     }
 }
 
 impl Watch {
-    /// Ends the wait. Without a status, the request has failed or is sent again. Errors have their own count.
-    pub(crate) fn end(self, status: Option<u16>) {
+    /// Ends the wait. Failed requests have a separate count, and the drop counts an unanswered one.
+    pub(crate) fn end(self, outcome: RequestOutcome, status: Option<u16>) {
         let mut requests = lock(&self.membership.watched().0);
-        requests.open.remove(&self.key);
-        match status {
-            Some(..400) => requests.ended.good += 1,
-            Some(400..500) => requests.ended.rejected += 1,
-            _ => {}
+        match (outcome, status) {
+            (RequestOutcome::Unanswered, _) => return,
+            (RequestOutcome::Served, Some(400..)) => requests.ended.rejected += 1,
+            (RequestOutcome::Served, _) => requests.ended.good += 1,
+            (RequestOutcome::Failed | RequestOutcome::Spoilt, _) => {}
         }
+        requests.open.remove(&self.key);
     }
 }
 
 impl Drop for Watch {
     fn drop(&mut self) {
         let least = match self.membership.is_timed() {
-            true => PATIENT,
-            false => PATIENT_AT_FIRST,
+            true => SHORTEST_TIMEOUT,
+            false => WARM_UP_TIMEOUT,
         };
         let mut requests = lock(&self.membership.watched().0);
         let sent = requests.open.remove(&self.key);
-        requests.ended.abandoned += u64::from(sent.is_some_and(|sent| sent.elapsed() >= least));
+        let has_waited = sent.is_some_and(|sent| sent.waited(Instant::now()) >= least);
+        requests.ended.abandoned += u64::from(has_waited);
     }
 }
 
@@ -118,10 +115,10 @@ impl Mark {
 
     pub(super) fn note_moved(&self, endpoint: &Endpoint, moved: Moved) {
         let Some(key) = self.key() else { return };
-        let watch = || endpoint.watch(Instant::now(), None);
+        let watch = || endpoint.watch(&SentRequest::without_body(Instant::now()), None);
         if moved.to_client > 0 {
             if let Some(watch) = self.clear(endpoint).or_else(watch) {
-                watch.end(Some(200));
+                watch.end(RequestOutcome::Served, None);
             }
         } else if moved.to_endpoint > 0 {
             let mut unanswered = lock(&endpoint.unanswered.0);
@@ -144,6 +141,6 @@ impl Mark {
 }
 
 /// No code that can panic leaves these values half changed.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

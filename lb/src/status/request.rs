@@ -62,12 +62,28 @@ pub struct Served {
     pub endpoints: Vec<(String, EndpointRequests)>,
 }
 
-/// The HTTP requests that have ended at one endpoint. Those whose client has left before the response are left out.
+/// The HTTP requests of one endpoint.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct EndpointRequests {
-    /// Includes the errors.
+    /// Requests that have ended, and that the endpoint has served or failed.
     pub requests: u64,
     /// Requests that got 5xx, a gRPC error, or no valid and complete response.
     pub errors: u64,
+    /// These count a request before it has ended.
+    pub waits: EndpointWaits,
+}
+
+/// How the waits of clients for the responses of one endpoint went.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct EndpointWaits {
+    /// Includes the requests that are open, and those that their clients have spoilt.
+    pub sent: u64,
+    /// Requests whose response has begun or has failed, however late.
+    pub answered: u64,
+    /// Requests that have waited for 5 s, or were abandoned. A late response also counts as answered.
+    pub unanswered: u64,
+    /// Unanswered requests whose clients have given up.
+    pub abandoned: u64,
 }

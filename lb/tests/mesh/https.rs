@@ -5,6 +5,7 @@ mod guards;
 mod handshakes;
 mod limits;
 mod logins;
+mod outcomes;
 mod outliers;
 mod protocols;
 mod requests;

@@ -106,3 +106,19 @@ async fn least_conn_does_not_favour_an_endpoint_that_fails_fast() {
     // With two random picks, the least loaded of three endpoints would get 200.
     assert!(backends[0].accepted() < 140, "{}", backends[0].accepted());
 }
+
+#[tokio::test]
+async fn on_layer_4_an_endpoint_does_not_fail_by_closing_after_its_client() {
+    let (mut site, _backends) = site_with(ERROR, |listener| listener.route = None).await;
+    let careful = Backend::start(|mut stream| async move { drop(rest(&mut stream).await) }).await;
+    site.table.listeners[0].endpoints[0].address = careful.address;
+    site.apply().await;
+    for _ in 0..90 {
+        let mut stream = site.tcp().await;
+        send(&mut stream, GET).await;
+        stream.shutdown().await.unwrap();
+        rest(&mut stream).await.unwrap();
+    }
+    let avoided = site.mesh.listener(site.port).await.endpoints[0].avoided;
+    assert_ne!(avoided, Some(OutlierReason::Failing));
+}

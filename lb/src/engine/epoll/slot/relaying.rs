@@ -99,6 +99,7 @@ impl Slot {
             Ok((0, _)) => {
                 if let Some(lease) = &self.lease
                     && from == Side::Endpoint
+                    && !self.machine.has_client_hung_up()
                 {
                     lease.note_endpoint_end();
                 }
