@@ -60,7 +60,7 @@ pub(super) async fn send_requests(
 fn new_requests(totals: &Totals, earlier: &Totals) -> Vec<v1::TaskRequests> {
     let new = totals.iter().filter_map(|(task, all)| {
         let new = all.since(earlier.get(task).copied().unwrap_or_default());
-        (new.requests > 0).then(|| v1::TaskRequests {
+        (new != RequestTotals::default()).then(|| v1::TaskRequests {
             task_id: task.to_string(),
             totals: Some((&new).into()),
         })

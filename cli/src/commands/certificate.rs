@@ -45,7 +45,13 @@ pub(super) async fn follow(report: &Report, flags: &WaitFlags, client: &Client) 
     if served().next().is_none() {
         return Ok(());
     }
-    let mut spec = client.service(&report.progress.name).await?.spec;
+    let service = client.service(&report.progress.name).await?;
+    let verb = if service.failed_requests.outage.is_some() {
+        "is published"
+    } else {
+        "responds"
+    };
+    let mut spec = service.spec;
     spec.ports
         .retain(|port| served().any(|one| one.published == port.published));
     let names: BTreeSet<String> = spec.tls().flat_map(|tls| tls.names.clone()).collect();
@@ -57,7 +63,7 @@ pub(super) async fn follow(report: &Report, flags: &WaitFlags, client: &Client) 
         }
         if row.valid && !flags.quiet {
             eprintln!(
-                "Service  {}  responds at {}",
+                "Service  {}  {verb} at {}",
                 spec.name,
                 urls(&spec.ports, &row.name)
             );

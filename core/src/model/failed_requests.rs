@@ -9,14 +9,31 @@ use super::id::TaskId;
 use super::service::Service;
 use super::time::Timestamp;
 
-/// A number of HTTP requests that tasks have received. Requests whose client has left before the answer are left out.
+/// A number of HTTP requests that tasks have received.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct RequestTotals {
-    /// Includes the errors.
+    /// Requests that a task has served or failed. Includes the errors.
     pub requests: u64,
     /// Requests that got 5xx, or no valid answer.
     pub errors: u64,
+    /// These count a request before it has ended. Nodes of version 0.4 report none.
+    #[serde(skip_serializing_if = "WaitTotals::is_empty")]
+    pub waits: WaitTotals,
+}
+
+/// How the waits of clients for their responses went.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct WaitTotals {
+    /// Includes the requests that are open, and those that their clients have spoilt.
+    pub sent: u64,
+    /// Requests whose response has begun or has failed, however late.
+    pub answered: u64,
+    /// Requests that have waited for 5 s, or were abandoned. A late response also counts as answered.
+    pub unanswered: u64,
+    /// Unanswered requests whose clients have given up.
+    pub abandoned: u64,
 }
 
 /// The leader's conclusions from the requests of a service. They are stored so that clients, the updater and the next
@@ -66,7 +83,7 @@ pub enum OutlierReason {
 pub struct RequestOutage {
     /// When the leader noticed it.
     pub since: Timestamp,
-    /// The latest requests at that time.
+    /// The latest requests at that time. If the outage is a silence, they have `waits`, and the errors are the unanswered ones.
     pub totals: RequestTotals,
 }
 
@@ -82,26 +99,78 @@ pub struct SuspectTasks {
 }
 
 impl RequestTotals {
+    /// Requests that have ended, without their waits.
+    #[must_use]
+    pub fn ended(requests: u64, errors: u64) -> Self {
+        Self {
+            requests,
+            errors,
+            ..Self::default()
+        }
+    }
+
     /// Adds other requests.
     pub fn add(&mut self, other: Self) {
         self.requests = self.requests.saturating_add(other.requests);
         self.errors = self.errors.saturating_add(other.errors);
+        self.waits.add(other.waits);
     }
 
     /// The requests after an earlier reading of the same counters. Counters that are lower have started again.
     #[must_use]
     pub fn since(self, earlier: Self) -> Self {
-        let requests = self.requests.checked_sub(earlier.requests);
-        let errors = self.errors.checked_sub(earlier.errors);
-        requests
-            .zip(errors)
-            .map_or(self, |(requests, errors)| Self { requests, errors })
+        let (now, then) = (self.waits, earlier.waits);
+        let difference = || {
+            Some(Self {
+                requests: self.requests.checked_sub(earlier.requests)?,
+                errors: self.errors.checked_sub(earlier.errors)?,
+                waits: WaitTotals {
+                    sent: now.sent.checked_sub(then.sent)?,
+                    answered: now.answered.checked_sub(then.answered)?,
+                    unanswered: now.unanswered.checked_sub(then.unanswered)?,
+                    abandoned: now.abandoned.checked_sub(then.abandoned)?,
+                },
+            })
+        };
+        difference().unwrap_or(self)
     }
 
     /// Whether there are errors, and they are at least this percentage of the requests.
     pub(crate) fn reaches(self, percent: u32) -> bool {
         self.errors > 0
             && u128::from(self.errors) * 100 >= u128::from(self.requests) * u128::from(percent)
+    }
+}
+
+impl WaitTotals {
+    /// Whether all counts are zero.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+
+    pub(crate) fn add(&mut self, other: Self) {
+        self.sent = self.sent.saturating_add(other.sent);
+        self.answered = self.answered.saturating_add(other.answered);
+        self.unanswered = self.unanswered.saturating_add(other.unanswered);
+        self.abandoned = self.abandoned.saturating_add(other.abandoned);
+    }
+
+    /// Counts the unanswered requests as errors, which is all that clients of version 0.4 can show.
+    pub(crate) fn as_errors(self) -> RequestTotals {
+        RequestTotals {
+            requests: self.answered.saturating_add(self.unanswered),
+            errors: self.unanswered,
+            waits: self,
+        }
+    }
+}
+
+impl RequestOutage {
+    /// Whether requests stay unanswered instead of getting errors.
+    #[must_use]
+    pub fn is_silence(&self) -> bool {
+        !self.totals.waits.is_empty()
     }
 }
 
@@ -129,16 +198,17 @@ impl FailedRequests {
 impl SuspectTasks {
     /// How long a suspicion outlasts the warm-up. A version that fails only some requests may have answered the last one.
     pub(crate) const OVERTIME: Duration = Duration::from_secs(5);
+
+    /// How long an update waits for requests that are unanswered, but still open. Most long polls end within this time.
+    pub(crate) const LONGEST_POLL: Duration = Duration::from_secs(60);
 }
 
 impl Service {
     /// The time that suspects may add to an update without progress.
     pub(crate) fn longest_suspicion(&self) -> Duration {
-        let longest = self
-            .spec
-            .release
-            .warm_up()
-            .saturating_add(SuspectTasks::OVERTIME);
+        let longest = self.spec.release.warm_up().max(SuspectTasks::LONGEST_POLL);
+        // The first request also takes seconds to count as unanswered.
+        let longest = longest.saturating_add(3 * SuspectTasks::OVERTIME);
         let suspects = self.failed_requests.suspects.as_ref();
         suspects.map_or(Duration::ZERO, |_| longest)
     }
@@ -146,7 +216,13 @@ impl Service {
     /// What a user can do if most of its requests fail.
     pub(crate) fn failing_advice(&self) -> String {
         let name = &self.spec.name;
-        format!("read `swarmlet route logs --failed {name}`; read `swarmlet service logs {name}`")
+        let is_silent = self
+            .failed_requests
+            .outage
+            .is_some_and(|outage| outage.is_silence());
+        // Abandoned requests have the status 499.
+        let filter = if is_silent { "" } else { "--failed " };
+        format!("read `swarmlet route logs {filter}{name}`; read `swarmlet service logs {name}`")
     }
 }
 
@@ -173,9 +249,11 @@ impl fmt::Display for AvoidedTask {
 impl fmt::Display for RequestOutage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { since, totals } = self;
-        write!(
-            f,
-            "most requests get 5xx or an invalid response ({totals} at {since})"
-        )
+        let result = if self.is_silence() {
+            "no response"
+        } else {
+            "5xx or an invalid response"
+        };
+        write!(f, "most requests get {result} ({totals} at {since})")
     }
 }

@@ -107,6 +107,7 @@ pub(crate) use engine::{capability, security_option};
 pub use engine_network::EngineNetwork;
 pub use failed_requests::{
     AvoidedTask, FailedRequests, OutlierReason, RequestOutage, RequestTotals, SuspectTasks,
+    WaitTotals,
 };
 pub use file::{Content, Delivered, FileKind, FileReference, FileSpec, StoredFile};
 pub use file_template::{FilePart, InvalidFileTemplate, file_template};

@@ -56,6 +56,9 @@ pub(crate) const AGREEING_STAMPS: u32 = 4;
 /// The schema in which services record their failed requests.
 pub(crate) const FAILED_REQUESTS: u32 = 4;
 
+/// The schema in which an outage may consist of unanswered requests.
+pub(crate) const UNANSWERED_REQUESTS: u32 = 5;
+
 /// The schema in which the schedule records what its destination has, and a rollback keeps `x-backup: false`.
 pub(crate) const CHECKED_BACKUPS: u32 = 4;
 

@@ -259,6 +259,16 @@ pub const FEATURES: &[Feature] = &[
         is_used: |asked| matches!(asked, Asked::Command(Command::NoteFailedRequests { .. })),
     },
     Feature {
+        name: "records of unanswered requests",
+        schema: crate::rules::UNANSWERED_REQUESTS,
+        is_used: |asked| match asked {
+            Asked::Command(Command::NoteFailedRequests { found, .. }) => {
+                found.outage.is_some_and(|outage| outage.is_silence())
+            }
+            _ => false,
+        },
+    },
+    Feature {
         name: "`--lb-policy cookie`",
         schema: 3,
         is_used: |asked| matches!(asked, Asked::Service(spec) if spec.lb.policy() == LbPolicy::Cookie),

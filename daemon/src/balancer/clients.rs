@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use swarmlet_agent::runtime::log::{LogLine, LogQuery, LogStream};
-use swarmlet_core::model::{RequestTotals, TaskId};
+use swarmlet_core::model::{RequestTotals, TaskId, WaitTotals};
 use swarmlet_core::usage::Traffic;
 use swarmlet_lb::control::{Client, ClientError};
 use swarmlet_lb::status::{
@@ -46,14 +46,26 @@ pub(super) async fn task_requests(control: &Path) -> Option<BTreeMap<TaskId, Req
     for (
         id,
         EndpointRequests {
-            requests, errors, ..
+            requests,
+            errors,
+            waits,
         },
     ) in listeners.flat_map(|served| served.endpoints)
     {
         // A task with several routes has several endpoints.
         if let Ok(task) = TaskId::parse(&id) {
             let totals = tasks.entry(task).or_default();
-            totals.add(RequestTotals { requests, errors });
+            let waits = WaitTotals {
+                sent: waits.sent,
+                answered: waits.answered,
+                unanswered: waits.unanswered,
+                abandoned: waits.abandoned,
+            };
+            totals.add(RequestTotals {
+                requests,
+                errors,
+                waits,
+            });
         }
     }
     Some(tasks)

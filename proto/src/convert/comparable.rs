@@ -101,6 +101,8 @@ const LATER: &[(u32, &Path)] = &[
     (5, &[5, 12, 5, 590]),
     // services.failed_requests
     (4, &[4, 520]),
+    // services.failed_requests.outage.totals.waits
+    (5, &[4, 520, 1, 2, 560]),
     // operations
     (2, &[140]),
     // operations.data and kept_as, volumes.data_since and last_backup

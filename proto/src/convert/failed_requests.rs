@@ -4,12 +4,23 @@ use std::collections::BTreeMap;
 
 use swarmlet_core::model::{
     AvoidedTask, FailedRequests, OutlierReason, RequestOutage, RequestTotals, SuspectTasks, TaskId,
+    WaitTotals,
 };
 
 use super::field::{mirrored, nested, record, settings};
 use crate::v1;
 
-record!(RequestTotals { requests, errors });
+record!(WaitTotals {
+    sent,
+    answered,
+    unanswered,
+    abandoned
+});
+record!(RequestTotals {
+    requests,
+    errors,
+    waits
+});
 record!(RequestOutage { totals; since = since_ms });
 record!(SuspectTasks { ; since = since_ms, tasks = task_ids });
 mirrored!(OutlierReason {
@@ -24,7 +35,7 @@ record!(FailedRequests {
     avoided
 });
 nested!(RequestTotals, RequestOutage, SuspectTasks, AvoidedTask);
-settings!(FailedRequests);
+settings!(FailedRequests, WaitTotals);
 
 impl v1::AvoidedTask {
     /// The entries of a node's report.

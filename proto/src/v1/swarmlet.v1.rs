@@ -3048,6 +3048,19 @@ pub struct RequestTotals {
     /// Requests that got 5xx, or no valid answer.
     #[prost(uint64, tag = "2")]
     pub errors: u64,
+    #[prost(message, optional, tag = "560")]
+    pub waits: ::core::option::Option<WaitTotals>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct WaitTotals {
+    #[prost(uint64, tag = "1")]
+    pub sent: u64,
+    #[prost(uint64, tag = "2")]
+    pub answered: u64,
+    #[prost(uint64, tag = "3")]
+    pub unanswered: u64,
+    #[prost(uint64, tag = "4")]
+    pub abandoned: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Gate {

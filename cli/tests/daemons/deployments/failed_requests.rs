@@ -1,5 +1,9 @@
 //! The way of failed requests from the balancer of a worker to the update, `service ls` and `doctor`.
 
+use std::io::Write;
+use std::net::TcpStream;
+use std::thread;
+
 use super::*;
 use crate::watching::request;
 
@@ -73,4 +77,63 @@ fn a_task_that_fails_is_avoided_and_named_unless_detection_is_off() {
         other => Err(format!("{other} failures")),
     });
     assert_eq!(cluster.typed("service ps --quiet --no-trunc web"), tasks);
+}
+
+#[test]
+fn slow_an_update_whose_requests_get_no_response_is_paused_and_an_outage() {
+    let (cluster, port) = (Cluster::with_workers(1), free_port());
+    cluster.typed(&format!(
+        "service create --name=web -p {port}:80,path=/ --update-order=stop-first --update-warm-up=1s whoami"
+    ));
+    let address = format!("{}:{port}", Cluster::ip(1));
+    (0..50).for_each(|_| drop(request(&address, "GET /", "web")));
+    // The node must report these requests before their task is gone.
+    thread::sleep(Duration::from_secs(2));
+    let task = || cluster.typed("service ps --quiet --filter desired-state=running web");
+    let old = task();
+    cluster.typed("service update --detach --force --update-monitor=5m web");
+    wait_until("the new task", || {
+        let now = task();
+        (!now.contains(old.trim())).then_some(()).ok_or(now)
+    });
+    for expected in ["update-paused", "most requests get no response"] {
+        wait_until(expected, || {
+            let clients = [(); 5].map(|()| TcpStream::connect(&address).unwrap());
+            for mut client in &clients {
+                let request = b"GET /slow?ms=60000 HTTP/1.1\r\nHost: web\r\n\r\n";
+                client.write_all(request).unwrap();
+            }
+            thread::sleep(Duration::from_secs(1));
+            let listed = cluster.ok(0, &["service", "ls"]);
+            let shown = listed.stdout + &listed.stderr;
+            shown.contains(expected).then_some(()).ok_or(shown)
+        });
+    }
+}
+
+#[test]
+fn a_deployment_that_leaves_a_service_failing_exits_with_1_and_is_not_rolled_back() {
+    let (shop, port) = (Shop::new(1), free_port());
+    let write = |more: &str| {
+        let text = format!(
+            "name: shop\nservices:\n  web: {{image: whoami, x-update-warm-up: 1s, {more}, \
+             deploy: {{update_config: {{monitor: 1s}}}}, ports: [{{published: {port}, target: 80, x-path: /}}]}}"
+        );
+        fs::write(shop.path("compose.yaml"), text).unwrap();
+    };
+    write("x-lb-policy: round-robin");
+    assert_has(&shop.stack(0, "deploy").stdout, &["responds"]);
+    let address = format!("{}:{port}", Cluster::ip(0));
+    (0..30).for_each(|_| drop(request(&address, "GET /status?code=502", "web")));
+    shop.cluster.prints("service ls", "failing");
+
+    write("x-lb-policy: least-conn");
+    let failed = shop.stack(1, "deploy --rollback-on-failure");
+    assert_has(&failed.stderr, &["service shop_web is failing"]);
+    assert_eq!(shop.states().len(), 2);
+    let rolled_back = shop.stack(0, "rollback");
+    write("x-update-fail-on-5xx: false");
+    for output in [failed, rolled_back, shop.stack(0, "deploy")] {
+        assert!(!output.stdout.contains("responds"), "{output:?}");
+    }
 }

@@ -326,7 +326,7 @@ settings! {
         #[serde(rename = "FailOn5xx")]
         7 => fail_on_5xx: bool = (true) {
             flag: "fail-on-5xx", schema: 4,
-            help: "Fail a rolling update if most HTTP requests to the new tasks get 5xx or an invalid response",
+            help: "Fail an update if most HTTP requests to the new tasks get 5xx, an invalid response or none",
         }
     }
 

@@ -56,7 +56,7 @@ pub enum Word {
     Unhealthy,
     /// A task runs, but none of its published TCP ports answers.
     NotListening,
-    /// Most HTTP requests get 5xx or an invalid answer.
+    /// Most HTTP requests get 5xx, an invalid answer or none.
     Failing,
     /// A task has ended, and its successor does not run yet.
     Restarting,

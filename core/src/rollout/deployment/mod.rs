@@ -34,6 +34,7 @@
 //! | a second deployment starts | the first one fails, and names it |
 //! | a command arrives after one that began later | it is refused, and its builds get no names |
 //! | a service is changed or removed by hand meanwhile | the deployment fails without a rollback, unless only its number of tasks changed |
+//! | all services converge, but one stays `failing` | the deployment fails without a rollback |
 //! | the automatic rollback is refused | the deployment's reason says why, and nothing changes |
 
 mod blame;
@@ -234,7 +235,16 @@ fn keep_running_tasks(state: &State, service: &Service, spec: &mut ServiceSpec) 
 /// Judges each service of a deployment.
 #[must_use]
 pub fn reports(state: &State, deployment: &Deployment, now: Timestamp) -> Vec<Report> {
-    judge(state, deployment, now).0
+    let mut reports = judge(state, deployment, now).0;
+    judge_requests(state, deployment, &mut reports, now);
+    reports
+}
+
+/// A rollback has to succeed during an incident too.
+fn judge_requests(state: &State, deployment: &Deployment, reports: &mut [Report], now: Timestamp) {
+    if deployment.restores.is_none() {
+        verdict::judge_requests(state, reports, deployment.started_at, now);
+    }
 }
 
 /// The reports, and the commands that open gates because of them.
@@ -322,12 +332,14 @@ pub fn latest(state: &State) -> Vec<&Deployment> {
 
 /// Opens the gates of a running deployment, or ends it.
 fn proceed(state: &State, deployment: &Deployment, now: Timestamp) -> Vec<Command> {
-    let (reports, openings) = judge(state, deployment, now);
+    let (mut reports, openings) = judge(state, deployment, now);
+    let is_rejected = reports.iter().any(|report| report.failure().is_some());
+    judge_requests(state, deployment, &mut reports, now);
     let failure = blame::first_cause(state, deployment, &reports);
     let failures = || reports.iter().filter_map(Report::failure);
     // A rollback would undo the other command, which may be a hotfix or the removal of the stack.
     let is_disturbed = failures().any(|failure| failure.service.is_empty());
-    let rolls_back = failure.is_some() && deployment.rolls_back && !is_disturbed;
+    let rolls_back = is_rejected && deployment.rolls_back && !is_disturbed;
     // A service that the deployment has not changed may recover once the others run.
     let is_urgent =
         rolls_back && failures().any(|failure| deployment.has_changed(&failure.service));

@@ -11,10 +11,10 @@ use super::evidence::{Fault, Finding, Part};
 use crate::model::{Answers, ReleaseCounts, Served};
 
 /// The weight that proves a difference although the counts are read all the time: 4.2 standard deviations.
-const CERTAIN: f64 = 9.0;
+pub(crate) const CERTAIN: f64 = 9.0;
 
 /// The weight that is enough for a single, last look: 3.2 standard deviations.
-const LIKELY: f64 = 5.0;
+pub(crate) const LIKELY: f64 = 5.0;
 
 /// One pause of a task leaves several requests unanswered, so they must be this share of all.
 const LEAST_SILENCE: f64 = 0.01;
@@ -151,7 +151,7 @@ fn compare(fault: Fault, new: Part, old: Part, errors: u64) -> Option<Doubt> {
 }
 
 /// The logarithm of how much better two rates explain the counts than a common one.
-fn weight(one: Part, other: Part) -> f64 {
+pub(crate) fn weight(one: Part, other: Part) -> f64 {
     let fit = |part: Part| {
         let term = |count: u64| match count {
             0 => 0.0,

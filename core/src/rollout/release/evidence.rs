@@ -47,7 +47,7 @@ pub(super) enum Fault {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Part {
+pub(crate) struct Part {
     pub(super) bad: u64,
     pub(super) all: u64,
 }
@@ -111,12 +111,12 @@ impl Finding {
 
 impl Part {
     /// A connection of an earlier round may be reset in this one.
-    pub(super) fn of(bad: u64, all: u64) -> Self {
+    pub(crate) fn of(bad: u64, all: u64) -> Self {
         let bad = bad.min(all);
         Self { bad, all }
     }
 
-    pub(super) fn rate(self) -> f64 {
+    pub(crate) fn rate(self) -> f64 {
         self.bad as f64 / self.all.max(1) as f64
     }
 

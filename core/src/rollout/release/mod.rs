@@ -68,7 +68,9 @@ use crate::orchestrator::side_by_side::{lacks_ports, ready_slots};
 use crate::rules;
 use crate::state::State;
 
+pub(crate) use answers::{CERTAIN, LIKELY, weight};
 pub use cohorts::Cohort;
+pub(crate) use evidence::Part;
 use message::Remark;
 pub use message::unseen_statuses;
 pub(crate) use message::warning;

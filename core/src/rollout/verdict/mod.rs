@@ -19,6 +19,7 @@
 //! | no published TCP port answers | the time in `ports.rs` |
 //! | a port that answered before its update does not | the time in `orchestrator/kept_ports.rs` |
 //! | it publishes a port, and a task has exited with code 0 for good | all other tasks run or have ended |
+//! | it is `failing` at the end of an update or a deployment | the warm-up, see `requests.rs` |
 //! | no task starts | the progress deadline of its updates |
 //! | it waits for a service that fails, or does not exist | at once |
 //! | one of its `pre_start` steps fails | at once |
@@ -31,6 +32,7 @@
 
 mod outlook;
 mod ports;
+mod requests;
 mod steps;
 mod tally;
 #[cfg(test)]
@@ -53,6 +55,7 @@ use crate::state::State;
 pub(crate) use crate::rules::work::is_one_time;
 pub(crate) use outlook::outage;
 pub use ports::ServedPort;
+pub(crate) use requests::judge_requests;
 use tally::Tally;
 pub(crate) use tally::is_crashing;
 pub use tally::{JobProgress, MAX_SLOTS, Progress, SlotProgress};
@@ -187,6 +190,9 @@ pub fn judge(state: &State, id: &ServiceId, goal: &Goal, now: Timestamp) -> Repo
     {
         failure.reason.insert_str(0, &outage);
     }
+    if goal.aim == Aim::Update {
+        judge_requests(state, std::slice::from_mut(&mut report), goal.since, now);
+    }
     report
 }
 
@@ -240,12 +246,8 @@ pub(crate) fn judge_alone(state: &State, id: &ServiceId, goal: &Goal, now: Times
         let unproven = crate::release::warning(state, service).filter(|_| is_recent(ended, goal));
         report.warnings.extend(unproven);
     }
-    if report.verdict == Verdict::Converged
-        && let Some(outage) = service.failed_requests.outage
-    {
-        let (name, advice) = (&service.spec.name, service.failing_advice());
-        let warning = format!("service {name}: {outage}: {advice}");
-        report.warnings.push(warning);
+    if report.verdict == Verdict::Converged {
+        requests::warn(service, &mut report);
     }
     report
 }

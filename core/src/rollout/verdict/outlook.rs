@@ -65,7 +65,7 @@ impl Case<'_> {
         if suspects.is_some_and(|suspects| suspects.since.is_some()) {
             let warm_up = Value::Duration(service.spec.release.warm_up());
             return format!(
-                "requests to its new tasks fail; that is allowed for a warm-up of {warm_up}"
+                "requests to its new tasks fail or get no response; that is allowed for a warm-up of {warm_up}"
             );
         }
         let limit = service.spec.update.progress_deadline();

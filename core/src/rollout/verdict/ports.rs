@@ -31,7 +31,8 @@ pub struct ServedPort {
     pub is_local: bool,
     /// Whether the balancers end TLS on it.
     pub has_tls: bool,
-    /// Whether a connection to a task has succeeded. This stays unknown for UDP, and on nodes of version 0.1.
+    /// Whether a connection to a task has succeeded, and the service is not failing. This stays unknown for UDP, and on
+    /// nodes of version 0.1.
     pub answers: bool,
 }
 

@@ -270,7 +270,7 @@ impl Update<'_> {
     /// because a task that is tied to its node may fail there, and pause the update.
     fn candidates(&self) -> impl Iterator<Item = u32> {
         let policy = &self.service.spec.task.restart;
-        let mut slots: Vec<([bool; 5], u32)> = self
+        let mut slots: Vec<([bool; 6], u32)> = self
             .slots
             .iter()
             .filter(|change| change.new.is_none() && !change.failed && self.may_touch(change))
@@ -291,10 +291,11 @@ impl Update<'_> {
                             is_calm,
                             old.listens(),
                             is_full,
+                            self.service.failed_requests.avoidance(&old.id).is_none(),
                         ];
                         Some((worth, change.number))
                     }
-                    None => ended().then_some(([false; 5], change.number)),
+                    None => ended().then_some(([false; 6], change.number)),
                 }
             })
             .collect();

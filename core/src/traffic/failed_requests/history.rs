@@ -25,19 +25,24 @@ pub(super) const PRESENT: Duration = Duration::from_secs(2);
 #[derive(Debug, Clone, Default)]
 pub(super) struct History(BTreeMap<Timestamp, RequestTotals>);
 
+pub(super) static NO_REQUESTS: History = History(BTreeMap::new());
+
+pub(super) fn step_of(now: Timestamp) -> Timestamp {
+    Timestamp(now.0 - now.0 % STEP_MS)
+}
+
 impl History {
     /// Adds requests, and forgets those that no window needs.
     pub(super) fn record(&mut self, totals: RequestTotals, now: Timestamp) {
-        let step = Timestamp(now.0 - now.0 % STEP_MS);
-        self.0.entry(step).or_default().add(totals);
+        self.0.entry(step_of(now)).or_default().add(totals);
         if let Some((oldest, _)) = self.window(KEPT, SAMPLE).last() {
             self.0 = self.0.split_off(&oldest);
         }
     }
 
     /// The requests of several tasks together.
-    pub(super) fn pooled<'a>(histories: impl Iterator<Item = &'a Self>) -> Self {
-        let mut pool = Self::default();
+    pub(super) fn pooled<'a>(mut histories: impl Iterator<Item = &'a Self>) -> Self {
+        let mut pool = histories.next().cloned().unwrap_or_default();
         for (at, totals) in histories.flat_map(|history| &history.0) {
             pool.0.entry(*at).or_default().add(*totals);
         }
@@ -47,6 +52,15 @@ impl History {
     /// The requests of the last `span` that had any, and earlier ones until they are a [`SAMPLE`].
     pub(super) fn latest(&self, span: Duration) -> RequestTotals {
         self.sum(span, SAMPLE)
+    }
+
+    /// What [`History::latest`] returned at `end`.
+    pub(super) fn latest_until(&self, span: Duration, end: Timestamp) -> RequestTotals {
+        if self.newest() <= Some(end) {
+            return self.latest(span);
+        }
+        let earlier = self.0.range(..=end).map(|(at, totals)| (*at, *totals));
+        Self(earlier.collect()).latest(span)
     }
 
     pub(super) fn last_error(&self) -> Option<Timestamp> {

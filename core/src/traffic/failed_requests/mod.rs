@@ -1,7 +1,8 @@
 //! Judges services by the answers of their tasks: it finds outages, and ends a rolling update to a broken version.
 //!
-//! Balancers count the HTTP requests of each task, and the 5xx and invalid answers among them. Nodes report the new ones,
-//! and the leader keeps the latest in memory. It stores only its conclusions, as [`FailedRequests`].
+//! Balancers decide whether each HTTP request was served, failed, unanswered or spoilt (`lb/src/port/outcome.rs`). Nodes
+//! report the new counts, and the leader keeps the latest in memory. It stores only its conclusions, as [`FailedRequests`].
+//! Tasks fail by errors (`history.rs`) or by silence (`silence.rs`).
 //!
 //! ```text
 //! new tasks ── most requests fail ──▶ suspect ── they still fail after the warm-up ──▶ the update fails
@@ -16,25 +17,28 @@
 //!
 //! # Invariants
 //!
-//! - An update fails only if tasks that are past their warm-up have failed half of their latest 20 or more requests, and the
-//!   very last ones.
-//! - It does not fail if the last deployed version fails a tenth of its requests, up to the last ones. A rejected version excuses no other.
+//! - An update fails only because of tasks that are past their warm-up. They have failed half of their latest 20 or more
+//!   requests and the very last ones, or they answer almost nothing where the old version answered promptly.
+//! - It is not paused or rolled back if the last deployed version fails too (`old_version.rs`). It then waits only at its end,
+//!   so that the verdict finds the outage. Neither a rejected version nor one sick task excuses a version.
 //! - A rollback neither waits nor fails because of answers.
-//! - Silence ends no outage, and no suspicion of a paused update. Repeating that update fails again.
+//! - A lack of requests ends no outage, and no suspicion of a paused update. Repeating that update fails again.
 //!
 //! # Failures
 //!
 //! | event | effect |
 //! |---|---|
 //! | the leader changes | the conclusions stay; the counts and the time of a suspicion begin again |
-//! | a report is lost, or a node has version 0.3 | the other requests remain a fair sample |
+//! | a report is lost, or a node has an older version | the other requests remain a fair sample |
 //! | all requests have come during the warm-up, and have failed | the update fails: nothing shows that the version works |
 //! | the old version has had no requests | it counts as good: it was deployed |
 //! | a database fails during the update | the old tasks fail too. If they are gone, the database has the warm-up to return. |
 //! | sticky sessions tie one user with bad requests to a task | an old task has failed as well, which excuses the new version |
 
 mod history;
+mod old_version;
 mod outliers;
+mod silence;
 #[cfg(test)]
 mod tests;
 mod update;
@@ -42,13 +46,15 @@ mod update;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use self::history::{History, SAMPLE};
+use self::history::{History, NO_REQUESTS, SAMPLE};
 pub use self::outliers::OutlierReports;
+use self::silence::{NO_WAITS, Period, WaitHistory};
 use self::update::Update;
+pub(crate) use self::update::opened_at;
 use crate::command::Command;
 use crate::model::{
-    FailedRequests, OutlierReason, RequestOutage, RequestTotals, Service, Task, TaskId, TaskState,
-    Timestamp,
+    FailedRequests, OutlierReason, RequestOutage, RequestTotals, Service, ServiceId, Task, TaskId,
+    TaskState, Timestamp,
 };
 use crate::rules;
 use crate::state::State;
@@ -59,10 +65,24 @@ const LASTING: Duration = Duration::from_secs(10);
 /// Longer than the time between two reports of a node. One whose clients ask only for a good page ends no outage.
 const OUTAGE_OVER_AFTER: Duration = Duration::from_secs(6);
 
+/// Open requests make an outage after this time. It is shorter than for an update, because the next answers end a mistake.
+const OUTAGE_AFTER_WAITING: Duration = Duration::from_secs(30);
+
+/// Fewer unanswered requests are no outage: one user may have given up on a slow page.
+const LEAST_UNANSWERED: u64 = 10;
+
+/// From sending a request until the leader knows that it is unanswered.
+const UNANSWERED_REPORT: Duration = Duration::from_secs(8);
+
 /// The latest requests of each task. Only the leader has them.
 #[derive(Debug, Default)]
 pub struct RequestMonitor {
     histories: BTreeMap<TaskId, History>,
+    waits: BTreeMap<TaskId, WaitHistory>,
+    /// A balancer stops avoiding a task when an update takes its peers away.
+    ever_avoided: BTreeSet<TaskId>,
+    /// When each service last had an unanswered request. That request may become an outage without a further report.
+    last_unanswered: BTreeMap<ServiceId, Timestamp>,
     /// When a balancer last avoided each task, and the worst reason.
     outliers: BTreeMap<TaskId, (Timestamp, OutlierReason)>,
     /// When this leader began to count.
@@ -80,19 +100,33 @@ impl RequestMonitor {
     ) -> Vec<Command> {
         let began = *self.began.get_or_insert(now);
         let mut with_errors = BTreeSet::new();
-        for (id, totals) in reported.iter().filter(|(_, totals)| totals.requests > 0) {
+        for (id, totals) in reported {
             let Some(task) = state.task(id) else {
                 continue;
             };
-            let history = self.histories.entry(id.clone()).or_default();
-            history.record(*totals, now);
+            if totals.requests > 0 {
+                let history = self.histories.entry(id.clone()).or_default();
+                history.record(RequestTotals::ended(totals.requests, totals.errors), now);
+            }
+            if !totals.waits.is_empty() {
+                self.waits
+                    .entry(id.clone())
+                    .or_default()
+                    .record(totals.waits, now);
+            }
+            if totals.waits.unanswered > 0 {
+                self.last_unanswered.insert(task.service.clone(), now);
+            }
             with_errors.extend((totals.errors > 0).then_some(&task.service));
         }
+        self.last_unanswered
+            .retain(|_, at| now.since(*at) < OUTAGE_AFTER_WAITING + LASTING);
         if !rules::is_in_force(state, rules::FAILED_REQUESTS) {
             return Vec::new();
         }
         let avoided = self.outliers.keys().filter_map(|id| state.task(id));
         with_errors.extend(avoided.map(|task| &task.service));
+        with_errors.extend(self.last_unanswered.keys());
         let doubtful = state.services().filter(|service| {
             !service.removing
                 && (with_errors.contains(&service.id)
@@ -100,8 +134,7 @@ impl RequestMonitor {
                     || !service.failed_requests.is_empty())
         });
         let cases = doubtful.map(|service| Case {
-            histories: &self.histories,
-            outliers: &self.outliers,
+            monitor: self,
             began,
             state,
             service,
@@ -113,13 +146,14 @@ impl RequestMonitor {
     /// Forgets the tasks that have left the state.
     pub fn clean_up(&mut self, state: &State) {
         self.histories.retain(|id, _| state.task(id).is_some());
+        self.waits.retain(|id, _| state.task(id).is_some());
+        self.ever_avoided.retain(|id| state.task(id).is_some());
     }
 }
 
 /// A service at one moment.
 struct Case<'a> {
-    histories: &'a BTreeMap<TaskId, History>,
-    outliers: &'a BTreeMap<TaskId, (Timestamp, OutlierReason)>,
+    monitor: &'a RequestMonitor,
     began: Timestamp,
     state: &'a State,
     service: &'a Service,
@@ -146,17 +180,51 @@ impl<'a> Case<'a> {
     }
 
     fn outage(&self) -> Option<RequestOutage> {
-        let history = self.pool(self.running());
-        if history.has_recovered_for(OUTAGE_OVER_AFTER) || !has_route(self.service) {
+        if !has_route(self.service) {
             return None;
         }
-        let (since, totals) = (self.now, history.latest(LASTING));
-        let Some(outage) = self.service.failed_requests.outage else {
-            return is_broken(totals).then_some(RequestOutage { since, totals });
+        let may_be_silent = self.service.failed_requests.outage.is_some()
+            || self.monitor.last_unanswered.contains_key(&self.service.id);
+        let waits = self.waits(self.running().filter(|_| may_be_silent));
+        let history = self.pool(self.running());
+        let latest = history.latest(LASTING);
+        let errors = Some(latest).filter(|_| !history.has_recovered_for(OUTAGE_OVER_AFTER));
+        let silence = waits.silence(OUTAGE_OVER_AFTER);
+        let proven = errors.filter(|totals| is_broken(*totals)).or_else(|| {
+            let silence = silence.filter(|silence| self.is_outage(silence))?;
+            Some(silence.totals.as_errors())
+        });
+        let found = proven.map(|totals| RequestOutage {
+            since: self.now,
+            totals,
+        });
+        let has_same_kind = |outage: &RequestOutage| {
+            found.is_none_or(|found| found.is_silence() == outage.is_silence())
         };
-        // A new leader has no counts of the tasks that have failed. The lower limit keeps the finding from flapping.
-        let has_same_tasks = || self.running().any(|task| task.created_at <= outage.since);
-        (totals.reaches(40) || (totals.requests == 0 && has_same_tasks())).then_some(outage)
+        let Some(outage) = self.service.failed_requests.outage.filter(has_same_kind) else {
+            return found;
+        };
+        // A new leader has no counts of the tasks that have failed, and new tasks have none before their first requests.
+        let recent = waits.latest(LASTING, self.now);
+        let is_unknown = (latest.requests, recent.totals.answered) == (0, 0)
+            && (self.service.is_updating()
+                || (recent.totals.sent > 0 && self.now.since(recent.first) < UNANSWERED_REPORT)
+                || self.running().any(|task| task.created_at <= outage.since));
+        // The lower limits keep the finding from flapping.
+        let lasts = errors.is_some_and(|totals| totals.reaches(40)) || silence.is_some();
+        (lasts || is_unknown).then_some(outage)
+    }
+
+    fn is_outage(&self, silence: &Period) -> bool {
+        let is_fault = || {
+            let all = self.waits(self.state.tasks_of(&self.service.id));
+            let baseline = all.baseline(silence, OUTAGE_AFTER_WAITING);
+            baseline.usual.totals.answered > 0 && silence.is_fault(&baseline, self.now)
+        };
+        rules::is_in_force(self.state, rules::UNANSWERED_REQUESTS)
+            && silence.totals.unanswered >= LEAST_UNANSWERED
+            && self.now.since(silence.first) >= LASTING
+            && is_fault()
     }
 
     fn running(&self) -> impl Iterator<Item = &'a Task> + use<'a> {
@@ -165,9 +233,22 @@ impl<'a> Case<'a> {
         tasks.filter(|task| task.is_member() && task.status.state == TaskState::Running)
     }
 
+    fn history_of(&self, task: &Task) -> &'a History {
+        self.monitor.histories.get(&task.id).unwrap_or(&NO_REQUESTS)
+    }
+
+    fn waits_of(&self, task: &Task) -> &'a WaitHistory {
+        self.monitor.waits.get(&task.id).unwrap_or(&NO_WAITS)
+    }
+
     fn pool(&self, tasks: impl IntoIterator<Item = &'a Task>) -> History {
         let histories = tasks.into_iter();
-        History::pooled(histories.filter_map(|task| self.histories.get(&task.id)))
+        History::pooled(histories.filter_map(|task| self.monitor.histories.get(&task.id)))
+    }
+
+    fn waits(&self, tasks: impl IntoIterator<Item = &'a Task>) -> WaitHistory {
+        let tasks = tasks.into_iter();
+        WaitHistory::pooled(tasks.filter_map(|task| self.monitor.waits.get(&task.id)))
     }
 }
 

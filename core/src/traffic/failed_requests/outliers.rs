@@ -1,4 +1,4 @@
-//! Records which tasks the balancers avoid, for `service ps` and the findings. No decision depends on it.
+//! Records which tasks the balancers avoid, for `service ps` and the findings. An update replaces these tasks first.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -26,6 +26,7 @@ impl RequestMonitor {
         for (task, &reason) in current.flat_map(|(_, tasks)| tasks) {
             let known = self.outliers.entry(task.clone()).or_insert((now, reason));
             *known = (now, known.1.max(reason));
+            self.ever_avoided.insert(task.clone());
         }
     }
 }
@@ -34,7 +35,7 @@ impl Case<'_> {
     pub(super) fn avoided(&self) -> Vec<AvoidedTask> {
         let entry = |task: &Task| {
             let recorded = self.service.failed_requests.avoidance(&task.id);
-            let Some(&(_, reason)) = self.outliers.get(&task.id) else {
+            let Some(&(_, reason)) = self.monitor.outliers.get(&task.id) else {
                 // A new leader has no reports yet.
                 return recorded
                     .filter(|_| self.now.since(self.began) < LINGER)

@@ -1,3 +1,7 @@
+mod clients;
+mod unanswered;
+
+use self::clients::{Clients, Reaction};
 use super::history::KEPT;
 use super::*;
 use crate::condition::{self, Word};
@@ -9,13 +13,14 @@ use crate::model::{
 use crate::random::Random;
 use crate::round::{Heard, Rounds};
 use crate::testing::{World, ingress, service_id, spec};
-use crate::verdict::{self, Aim, Goal};
+use crate::verdict::{self, Aim, Goal, Verdict};
 
 const TICK: Duration = Duration::from_millis(500);
 
 /// A service `web` behind a route, whose agents obey at once.
 ///
-/// An image is `PERCENT` or `PERCENT/SECONDS`: the share of requests that fail, after a warm-up in which all do.
+/// An image is `PERCENT` or `PERCENT/SECONDS`: the share of requests that fail, after a warm-up in which all do. With the prefix
+/// `h`, these requests hang instead.
 struct Site {
     world: World,
     rounds: Rounds,
@@ -24,6 +29,9 @@ struct Site {
     rate: u64,
     /// Whether every request fails, as without the database.
     is_cut_off: bool,
+    /// The tasks that have this image instead of that of their version.
+    sick: BTreeMap<TaskId, &'static str>,
+    clients: Clients,
     /// How many seconds new tasks need to open their port.
     opens_after: u64,
     ticks: u64,
@@ -45,6 +53,8 @@ impl Site {
             random: Random::new(1),
             rate,
             is_cut_off: false,
+            sick: BTreeMap::new(),
+            clients: Clients::default(),
             opens_after: 0,
             ticks: 0,
             sent: 0,
@@ -139,21 +149,48 @@ impl Site {
         let serving = Vec::from_iter(serving.filter(|task| {
             !task.ports.is_empty() && task.is_member() && task.is_healthy() && self.is_open(task)
         }));
-        let mut all = BTreeMap::<TaskId, RequestTotals>::new();
-        for _ in (0..count).filter(|_| !serving.is_empty()) {
+        let now = self.world.now;
+        let is_running = |id: &TaskId| serving.iter().any(|task| task.id == *id);
+        self.clients.pass(now, is_running);
+        let polls = self.clients.missing_polls();
+        for number in (0..polls + count).filter(|_| !serving.is_empty()) {
             self.sent += 1;
             let task = serving[self.sent % serving.len()];
-            let image = task.spec.containers[0].image.trim_start_matches('v');
-            let (percent, warm_up) = image.split_once('/').unwrap_or((image, "0"));
+            let image = self.sick.get(&task.id).copied();
+            let image = image.unwrap_or(&task.spec.containers[0].image);
+            let numbers = image.trim_start_matches(['v', 'h']);
+            let (percent, warm_up) = numbers.split_once('/').unwrap_or((numbers, "0"));
             let fails = self.is_cut_off
-                || self.world.now.since(task.status.at).as_secs() < warm_up.parse().unwrap()
+                || now.since(task.status.at).as_secs() < warm_up.parse().unwrap()
                 || self.random.next_u64() % 100 < percent.parse().unwrap();
-            all.entry(task.id.clone()).or_default().add(RequestTotals {
-                requests: 1,
-                errors: fails.into(),
-            });
+            let reaction = match (fails, image.contains('h')) {
+                _ if number < polls => Reaction::Poll,
+                (false, _) => Reaction::Answer,
+                (true, false) => Reaction::Error,
+                (true, true) => Reaction::Hang,
+            };
+            self.clients.send(&task.id, reaction, now);
         }
-        all
+        self.clients.take_report()
+    }
+
+    /// What a command that waits for the update ends with, and the state of the update.
+    fn command(&mut self, image: &str, aim: Aim) -> (Result<(), String>, UpdateState) {
+        let goal = Goal {
+            aim,
+            since: self.world.now,
+            earlier_update: None,
+            patience: verdict::PATIENCE,
+        };
+        let (state, _) = self.deploy(image);
+        for _ in 0..1000 {
+            match verdict::judge(&self.world.state, &service_id(1), &goal, self.world.now).verdict {
+                Verdict::Open => self.tick(),
+                Verdict::Converged => return (Ok(()), state),
+                Verdict::Failed(failure) => return (Err(failure.reason), state),
+            }
+        }
+        panic!("the command does not end");
     }
 
     /// The images of the running tasks, sorted.
@@ -369,7 +406,7 @@ fn a_warm_up_does_not_count_towards_the_progress_deadline() {
 #[test]
 fn the_files_of_one_page_acquit_no_version() {
     let mut history = History::default();
-    let totals = |requests, errors| RequestTotals { requests, errors };
+    let totals = RequestTotals::ended;
     history.record(totals(200, 200), Timestamp(1000));
     history.record(totals(9, 0), Timestamp(1500));
     assert!(!history.answers_well());
@@ -401,7 +438,7 @@ fn an_outage_is_a_finding_until_requests_succeed() {
 
 #[test]
 fn counters_that_start_again_lose_no_request() {
-    let totals = |requests, errors| RequestTotals { requests, errors };
+    let totals = RequestTotals::ended;
     assert_eq!(totals(30, 4).since(totals(20, 1)), totals(10, 3));
     assert_eq!(totals(3, 1).since(totals(20, 1)), totals(3, 1));
 }

@@ -29,6 +29,8 @@ pub(crate) enum Behaviour {
     NeverHealthy,
     /// They run, and every request fails.
     AnswersErrors,
+    /// They run, and every client gives up without an answer.
+    AnswersNothing,
     /// They run, and their node probes their ports. All answer, except this one.
     Probed { closed: Option<u16> },
 }
@@ -48,6 +50,7 @@ impl Behaviour {
             None if text == "healthy" => Self::Healthy,
             None if text == "never-healthy" => Self::NeverHealthy,
             None if text == "errors" => Self::AnswersErrors,
+            None if text == "silence" => Self::AnswersNothing,
             _ => panic!("what is {text:?}?"),
         }
     }

@@ -70,7 +70,7 @@ const HOST_INCIDENTS: [(usize, Incident); 12] = [
 ];
 
 const FLAWS: [&str; 4] = [
-    "web:does=errors|web:does=errors|api:does=errors",
+    "web:does=errors|web:does=silence|api:does=errors",
     "web:does=crash=1s|web:step=crash=1s|web:sidecar=crash=1s",
     "SERVICE:does=crash=0s|SERVICE:does=crash=1s|SERVICE:does=crash=8s",
     "SERVICE:does=missing|web:does=never-healthy|web:sidecar=missing",

@@ -2,7 +2,7 @@
 
 use swarmlet_core::autoscale::CpuUse;
 use swarmlet_core::endpoints::EndpointState;
-use swarmlet_core::model::{ReleaseCounts, RequestTotals, Served, TaskId};
+use swarmlet_core::model::{Answers, ReleaseCounts, RequestTotals, Served, TaskId, WaitTotals};
 use swarmlet_core::release::Counted;
 use swarmlet_core::state::State;
 
@@ -18,10 +18,23 @@ pub(super) fn request(simulation: &mut Simulation) {
     let ready = endpoints.filter(|endpoint| endpoint.state == EndpointState::Ready);
     let totals = ready.map(|endpoint| {
         let task = endpoint.task.clone();
-        let Served {
-            requests, errors, ..
-        } = served(&simulation.state, std::slice::from_ref(&task), 20);
-        (task, RequestTotals { requests, errors })
+        let served = served(&simulation.state, std::slice::from_ref(&task), 20);
+        let abandoned = served.answers.map_or(0, |answers| answers.abandoned);
+        let (requests, errors) = (served.requests - abandoned, served.errors);
+        let waits = WaitTotals {
+            sent: served.requests,
+            answered: requests,
+            unanswered: abandoned,
+            abandoned,
+        };
+        (
+            task,
+            RequestTotals {
+                requests,
+                errors,
+                waits,
+            },
+        )
     });
     simulation.requests = totals.collect();
     let before = std::mem::take(&mut simulation.counted);
@@ -60,9 +73,22 @@ pub(super) fn load(simulation: &mut Simulation, percent: u64) {
 fn served(state: &State, tasks: &[TaskId], requests: u64) -> Served {
     let mut tasks = tasks.iter().filter_map(|id| state.task(id));
     let serving = tasks.find(|task| task.is_healthy());
-    serving.map_or_else(Served::default, |task| Served {
-        requests,
-        errors: requests * u64::from(Behaviour::of(task) == Some(Behaviour::AnswersErrors)),
-        ..Served::default()
+    serving.map_or_else(Served::default, |task| {
+        let count = |behaviour| requests * u64::from(Behaviour::of(task) == Some(behaviour));
+        let (errors, abandoned) = (
+            count(Behaviour::AnswersErrors),
+            count(Behaviour::AnswersNothing),
+        );
+        let answers = Answers {
+            good: requests - errors - abandoned,
+            abandoned,
+            ..Answers::default()
+        };
+        Served {
+            requests,
+            errors,
+            answers: Some(answers),
+            ..Served::default()
+        }
     })
 }

@@ -477,7 +477,7 @@ impl Simulation {
             ..self.hear()
         };
         for (task, totals) in &heard.requests {
-            *self.served.entry(task.clone()).or_default() += totals.requests;
+            *self.served.entry(task.clone()).or_default() += totals.waits.sent;
         }
         let decisions = self.rounds.decide(&self.state, heard, now, seed);
         // This check takes most of the time of an idle tick, so simulations with long ticks take samples.

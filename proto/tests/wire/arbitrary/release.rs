@@ -5,7 +5,7 @@ use proptest::prelude::*;
 use swarmlet_core::endpoints::Split;
 use swarmlet_core::model::{
     Answers, AvoidedTask, FailedRequests, OutlierReason, Release, ReleaseCounts, ReleasePhase,
-    ReleaseStep, RequestOutage, RequestTotals, Served, SuspectTasks,
+    ReleaseStep, RequestOutage, RequestTotals, Served, SuspectTasks, WaitTotals,
 };
 
 use super::{one_of, service_id, task_id, text, timestamp, version};
@@ -123,11 +123,18 @@ pub(super) fn splits() -> BoxedStrategy<Vec<Split>> {
 }
 
 pub(crate) fn failed_requests() -> BoxedStrategy<FailedRequests> {
-    let outage =
-        (timestamp(), any::<[u64; 2]>()).prop_map(|(since, [requests, errors])| RequestOutage {
-            since,
-            totals: RequestTotals { requests, errors },
-        });
+    let waits = any::<[u64; 4]>().prop_map(|[sent, answered, unanswered, abandoned]| WaitTotals {
+        sent,
+        answered,
+        unanswered,
+        abandoned,
+    });
+    let totals = (any::<[u64; 2]>(), waits).prop_map(|([requests, errors], waits)| RequestTotals {
+        requests,
+        errors,
+        waits,
+    });
+    let outage = (timestamp(), totals).prop_map(|(since, totals)| RequestOutage { since, totals });
     let suspects = (proptest::option::of(timestamp()), vec(task_id(), 0..3))
         .prop_map(|(since, tasks)| SuspectTasks { since, tasks });
     let reason = one_of(&[

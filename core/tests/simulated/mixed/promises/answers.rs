@@ -17,7 +17,10 @@ pub(super) struct AnswersDecide {
 }
 
 fn fails(task: &&Task) -> bool {
-    Behaviour::of(task) == Some(Behaviour::AnswersErrors)
+    matches!(
+        Behaviour::of(task),
+        Some(Behaviour::AnswersErrors | Behaviour::AnswersNothing)
+    )
 }
 
 /// A rollback has to succeed during an incident too, so its answers are not checked.
@@ -29,6 +32,26 @@ fn is_rolled_back(state: &State, service: &Service) -> bool {
     })
 }
 
+fn succeeded_while_failing(sight: &Sight<'_>) -> Option<Breach> {
+    let succeeded = sight.before.deployments().filter(|before| {
+        let now = sight.state.deployment(&before.id).map(|now| now.state);
+        (before.state, now) == (DeploymentState::Running, Some(DeploymentState::Succeeded))
+            && before.restores.is_none()
+    });
+    let is_failing = |state: &State, name: &str| {
+        state
+            .service_named(name)
+            .is_some_and(|service| service.failed_requests.outage.is_some())
+    };
+    let mut specs = succeeded.flat_map(|deployment| &deployment.services);
+    let spec = specs
+        .find(|spec| is_failing(sight.before, &spec.name) && is_failing(sight.state, &spec.name))?;
+    Some(Breach::new(
+        "no deployment succeeds with a failing service",
+        spec.name.clone(),
+    ))
+}
+
 impl Watch for AnswersDecide {
     fn look(&mut self, sight: &Sight<'_>, breaches: &mut Vec<Breach>) {
         let state_of = |service: &Service| service.update_status.as_ref().map(|s| s.state);
@@ -38,6 +61,7 @@ impl Watch for AnswersDecide {
                 self.deployed.extend(failing.map(|task| task.id.clone()));
             }
         }
+        breaches.extend(succeeded_while_failing(sight));
         let ending = sight.before.services().filter_map(|before| {
             let status = sight.state.service(&before.id)?.update_status.as_ref()?;
             let has_ended = state_of(before) == Some(UpdateState::Updating)
@@ -49,7 +73,7 @@ impl Watch for AnswersDecide {
             let (old, new): (Vec<&Task>, Vec<&Task>) =
                 (tasks().filter(fails)).partition(|task| service.is_outdated(task));
             let name = service.spec.name.clone();
-            if status.message.contains("5xx or invalid responses") && new.is_empty() {
+            if status.message.contains("--update-fail-on-5xx") && new.is_empty() {
                 breaches.push(Breach::new("no sound version fails for its answers", name));
                 continue;
             }
