@@ -50,7 +50,7 @@ const MOST_RUNS: u64 = 500;
 
 /// The further scenarios that it needed last time. They come first, which only saves time. The test prints a new list.
 const NEEDED: &[u64] = &[
-    54, 60, 41, 44, 62, 71, 80, 86, 100, 106, 133, 154, 217, 256, 343,
+    54, 60, 41, 62, 71, 86, 100, 106, 133, 217, 256, 343, 49, 67, 87, 147,
 ];
 
 #[test]
