@@ -5,7 +5,10 @@
 
 use crate::apply::is_usable;
 use crate::endpoints::served;
-use crate::model::{DeploymentState, NAMESPACE_LABEL, PortMode, PortSpec, Service, ServiceSpec};
+use crate::model::{
+    ContainerSpec, DeploymentState, NAMESPACE_LABEL, PortMode, PortSpec, Service, ServiceMode,
+    ServiceSpec, TaskSpec,
+};
 use crate::state::State;
 
 /// The services of the backup that return, and a line for each one whose saved version does not.
@@ -52,7 +55,49 @@ pub(super) fn services(state: &State, backup: &State) -> (Vec<Service>, Vec<Stri
         };
         service.spec.ports = service.spec.ports.iter().filter_map(settled).collect();
     }
+    let retained = backup.services().filter(|saved| saved.is_retained);
+    for saved in retained.filter(|saved| state.service(&saved.id).is_none_or(|own| !own.removing)) {
+        let routes = served.iter().filter(|(owner, _)| owner.id == saved.id);
+        let ports = Vec::from_iter(routes.map(|(_, port)| PortSpec::clone(port)));
+        if !ports.is_empty() {
+            let service = holder_of_guards(backup, saved, ports);
+            lines.push(format!(
+                "service {} gets no tasks: it was removed, but other routes rely on its guard",
+                service.spec.name
+            ));
+            chosen.push(service);
+        }
+    }
     (chosen, lines)
+}
+
+/// A removed service as one without tasks. Its networks and files may be gone, and its name may be taken.
+fn holder_of_guards(backup: &State, saved: &Service, ports: Vec<PortSpec>) -> Service {
+    let namesake = backup.service_named(&saved.spec.name);
+    let container = saved.spec.task.container().map(|main| ContainerSpec {
+        image: main.image.clone(),
+        ..ContainerSpec::default()
+    });
+    let task = TaskSpec {
+        containers: Vec::from_iter(container),
+        ..TaskSpec::default()
+    };
+    let mut spec = ServiceSpec {
+        name: namesake.map_or_else(
+            || saved.spec.name.clone(),
+            |_| format!("guard-{}", saved.id),
+        ),
+        labels: saved.spec.labels.clone(),
+        mode: ServiceMode::Replicated { replicas: 0 },
+        task: task.into(),
+        ports,
+        ..ServiceSpec::default()
+    };
+    spec.normalize();
+    Service {
+        spec,
+        ..saved.clone()
+    }
 }
 
 pub(super) fn kept(state: &State) -> impl Iterator<Item = &Service> {

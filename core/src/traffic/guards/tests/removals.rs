@@ -78,3 +78,25 @@ fn a_remaining_guard_is_reported_until_its_route_is_published_again() {
     assert_eq!((finding(&world), guards_in_table(&world)), (None, 2));
     assert_eq!(world.state.service(&service_id(1)), None);
 }
+
+#[test]
+fn a_remaining_guard_returns_from_a_backup_with_the_routes_that_rely_on_it() {
+    let mut world = stack();
+    remove(&mut world, 1, ReliantRoutes::KeepGuardInStack).unwrap();
+    let backup = world.state.clone();
+    for number in [2, 3] {
+        remove(&mut world, number, ReliantRoutes::KeepGuardInStack).unwrap();
+    }
+    for has_changes in [true, false] {
+        let random = &mut crate::random::Random::new(1);
+        let plan =
+            crate::restore::plan(&world.state, &backup, &Default::default(), random).unwrap();
+        assert_eq!(!plan.commands.is_empty(), has_changes, "{:?}", plan.changes);
+        for command in plan.commands {
+            world.ok(command);
+        }
+        world.settle();
+        assert_eq!(guards_in_table(&world), 2);
+        assert_eq!(world.state.tasks_of(&service_id(1)).count(), 0);
+    }
+}
