@@ -200,7 +200,9 @@ fn removing_a_step_fails_its_deployment() {
     );
     shop.stack(0, "deploy --detach");
     wait_until("the step", || {
-        fs::metadata(&runs).map_err(|error| error.to_string())
+        fs::metadata(&runs)
+            .map(drop)
+            .map_err(|error| error.to_string())
     });
     shop.cluster
         .ok(0, &["service", "rm", "shop_web-pre-start-1"]);

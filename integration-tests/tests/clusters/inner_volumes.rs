@@ -3,7 +3,7 @@
 use swarmlet_integration_tests::{Host, swarmlet_binary, wait_until};
 
 use crate::cluster::{Cluster, LATER, script};
-use crate::upgrade::{FORMAT_4, release, run, switch};
+use crate::upgrade::{FORMAT_4, FORMAT_5, release, run, switch};
 
 /// `rows` prints the lines of `/data/db/rows` on one line. The image has the line `image`, and only its user may write.
 /// With these names of images, no engine asks Docker Hub.
@@ -204,9 +204,6 @@ fn data_above_an_empty_mount_is_saved_or_discarded_on_request() {
     );
 }
 
-/// Version 0.4.0, the last one that made an anonymous volume of an empty name.
-const WITH_EMPTY_NAMES: &str = "5e13478f";
-
 /// Writes a stack. Its arguments are the volumes of `db` and of its sidecar, and the content of a config.
 const EMPTY_NAMES: &str = r#"
 write() { cat >names.yaml <<END
@@ -222,10 +219,7 @@ deploy() { s stack deploy -c names.yaml "$@" shop; }
 
 #[test]
 fn a_volume_that_had_an_empty_name_keeps_its_task_until_it_is_saved() {
-    let (old, new) = (
-        release(WITH_EMPTY_NAMES).unwrap(),
-        swarmlet_binary().unwrap(),
-    );
+    let (old, new) = (release(FORMAT_5).unwrap(), swarmlet_binary().unwrap());
     let cluster = Cluster::without_swarm().unwrap();
     let host = &cluster.hosts[0];
     run(

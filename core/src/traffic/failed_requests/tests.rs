@@ -328,7 +328,7 @@ fn a_rejected_version_fails_again_and_excuses_no_other() {
             .split_once(". Correct")
             .unwrap()
             .0,
-        "service web is down: to recover it, run `swarmlet service rollback web`. Cause: service update paused: \
+        "service web is down: to recover it, run `swarmlet service rollback --check-version 18 web`. Cause: service update paused: \
          update paused due to 5xx or invalid responses to 100 of 100 requests (the old version: 0 of 125)"
     );
     site.rate = 0;
