@@ -63,6 +63,7 @@ impl Duty {
         self.texts()[1]
     }
 
+    #[expect(clippy::too_many_lines, reason = "a table with one row for each duty")]
     fn texts(self) -> Texts {
         match self {
             Self::ReadPorts => [

@@ -162,6 +162,10 @@ pub(crate) struct Told {
 }
 
 /// The result of a call.
+#[expect(
+    clippy::large_enum_variant,
+    reason = "each value is moved once, after a call to the engine"
+)]
 enum Done {
     Step(Result<Outcome, RuntimeError>),
     Listed(Result<Listed, RuntimeError>),

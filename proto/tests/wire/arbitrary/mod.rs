@@ -236,7 +236,7 @@ fn task_status() -> impl Strategy<Value = TaskStatus> {
     )
         .prop_map(
             |(id, pid, exit_code, address, (ejected, listening, unbound), probed, memory_kill)| {
-                let volume_files = exit_code.map(|_| swarmlet_core::model::VolumeFiles {
+                let volume_files = exit_code.map(|_| VolumeFiles {
                     above_empty_mount: vec![id.clone()],
                     found_in_mount: vec!["/found".to_owned()],
                 });
