@@ -151,8 +151,11 @@ impl Period {
                 .is_some_and(|at| self.first.since(at) < 2 * LASTING)
             && expected_answers >= MISSING_ANSWERS;
         let keep_coming = is_unprecedented && self.last.since(self.first) >= longest_poll / 2;
+        // All long polls of the baseline may have moved here.
+        let polls = old.unanswered as f64;
+        let explained = (2.0 * polls).min(polls * scale.max(1.0) + expected_answers / 2.0);
         let clients_wait = lasted >= longest_poll
-            && new.unanswered > old.unanswered.saturating_mul(2)
+            && new.unanswered as f64 > explained
             && (was_steady || keep_coming);
 
         usual.is_prompt()
@@ -163,7 +166,9 @@ impl Period {
 
     fn prompt_answers(&self) -> u64 {
         let late = self.totals.unanswered.saturating_sub(self.totals.abandoned);
-        self.totals.answered.saturating_sub(late)
+        // A task that stops also ends requests from before this period.
+        let possible = self.totals.sent.saturating_sub(self.totals.unanswered);
+        self.totals.answered.saturating_sub(late).min(possible)
     }
 
     fn prepend(&mut self, at: Timestamp, step: WaitTotals) {
@@ -176,5 +181,47 @@ impl Period {
         if step.unanswered > 0 {
             self.last_unanswered.get_or_insert(at);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Each phase has its seconds, and the sent, answered and unanswered requests of each second.
+    fn is_fault(phases: &[(u64, [u64; 3])]) -> bool {
+        let (mut history, mut now) = (WaitHistory::default(), Timestamp(0));
+        for &(seconds, [sent, answered, unanswered]) in phases {
+            for _ in 0..seconds {
+                now.0 += 1_000;
+                history.record(
+                    WaitTotals {
+                        sent,
+                        answered,
+                        unanswered,
+                        abandoned: 0,
+                    },
+                    now,
+                );
+            }
+        }
+        let silence = history.silence(PRESENT).unwrap();
+        silence.is_fault(&history.baseline(&silence, KEPT / 2), now)
+    }
+
+    #[test]
+    fn among_many_long_polls_only_requests_that_were_prompt_prove_a_fault() {
+        let half_polls = (60, [2, 2, 1]);
+        assert!(is_fault(&[half_polls, (45, [2, 0, 2])]));
+        assert!(!is_fault(&[half_polls, (100, [1, 0, 1])]));
+    }
+
+    #[test]
+    fn polls_that_end_with_their_task_are_no_prompt_answers() {
+        assert!(!is_fault(&[
+            (60, [1, 0, 1]),
+            (4, [1, 200, 1]),
+            (45, [3, 0, 3])
+        ]));
     }
 }
