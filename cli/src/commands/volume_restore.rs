@@ -136,10 +136,23 @@ async fn attempt(
     match ended {
         // What is left in a pipe may look like a complete archive.
         Ended::Question(question, _) if !can_repeat => {
+            if let Some(service) = service_with(&request.name, client).await? {
+                bail!(
+                    "{question} Service {service} uses this volume. If you have already restored this archive, stop \
+                     here. Only to discard all that the service has written since, repeat the command with --yes"
+                )
+            }
             bail!("{question} Repeat the command with --yes to confirm")
         }
         ended => Ok(ended),
     }
+}
+
+/// The name of a service whose tasks mount a volume.
+async fn service_with(volume: &String, client: &Client) -> Result<Option<String>> {
+    let mut tasks = client.tasks("", "").await?.into_iter();
+    let user = tasks.find(|task| task.volumes().contains(volume));
+    Ok(user.map(|task| task.service_name))
 }
 
 fn own_words() -> impl Iterator<Item = String> {

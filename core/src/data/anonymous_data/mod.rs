@@ -140,6 +140,7 @@ pub fn admit_with_files(
     spec: &ServiceSpec,
     new_files: &[String],
 ) -> Result<(), InvalidSpec> {
+    saving::check_copies_stay(&service.spec, spec)?;
     let all = Vec::from_iter(of_service(state, service));
     if all.is_empty() {
         return Ok(());

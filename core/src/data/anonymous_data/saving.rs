@@ -5,10 +5,14 @@
 //! | the copy fails, or the power does | a restore is atomic, so the volume gets no record, and the change stays refused |
 //! | the container runs again after the copy | the copy is outdated, and the change is refused again |
 //! | the commands run twice, or after the update | the restore has no `--yes`, and refuses a volume with files |
+//! | a rollback or an earlier file lacks the copy | it is refused, because the task would start without its data |
 
-use super::{AnonymousData, Cause, of_task};
-use crate::model::{ContainerSpec, NAMESPACE_LABEL, path_below, printable};
+use super::{AnonymousData, Cause, InvalidSpec, of_task};
+use crate::model::{ContainerSpec, Mount, NAMESPACE_LABEL, ServiceSpec, path_below, printable};
 use crate::state::State;
+
+/// In the name of a copy, between its service and its number.
+const COPY_INFIX: &str = "-saved";
 
 /// The volume for a copy.
 pub(super) struct NamedCopy {
@@ -38,7 +42,7 @@ impl AnonymousData<'_> {
                     .iter()
                     .any(|mount| has_base(&mount.source))
         };
-        let bases = (1..=u16::MAX).map(|number| format!("{}-saved{number}", self.owner()));
+        let bases = (1..=u16::MAX).map(|number| format!("{}{COPY_INFIX}{number}", self.owner()));
         let base = bases.filter(is_free).nth(self.index).unwrap_or_default();
         let placeholder = match self.service.spec.mode.replicas() {
             Some(0 | 1) => None,
@@ -135,6 +139,49 @@ impl AnonymousData<'_> {
             copy.source
         )
     }
+}
+
+/// Refuses a change that returns the path of a copy to an anonymous volume.
+pub(super) fn check_copies_stay(
+    current: &ServiceSpec,
+    next: &ServiceSpec,
+) -> Result<(), InvalidSpec> {
+    let is_dropped = |copy: &Mount| {
+        let mut mounts = next
+            .task
+            .containers
+            .iter()
+            .flat_map(|container| &container.mounts);
+        !mounts.any(|mount| {
+            mount.source == copy.source
+                || (!mount.source.is_empty() && path_below(&mount.target, &copy.target) == Some(""))
+        })
+    };
+    for container in &current.task.containers {
+        let owner = container
+            .sidecar
+            .as_ref()
+            .map_or(&current.name, |sidecar| &sidecar.name);
+        let prefix = format!("{owner}{COPY_INFIX}");
+        let is_copy = |mount: &&Mount| {
+            let number = mount.source.strip_prefix(&prefix);
+            number.is_some_and(|number| number.starts_with(|letter: char| letter.is_ascii_digit()))
+        };
+        if let Some(copy) = container
+            .mounts
+            .iter()
+            .filter(is_copy)
+            .find(|copy| is_dropped(copy))
+        {
+            return Err(InvalidSpec(format!(
+                "the data of service {owner} was saved in volume {}, and this change would start the service without \
+                 it: deploy a version that mounts this volume at {}; to start without the data, pass --allow-data-loss",
+                copy.source,
+                printable(&copy.target)
+            )));
+        }
+    }
+    Ok(())
 }
 
 /// An image chooses its paths, and users paste them into a shell.

@@ -178,3 +178,17 @@ fn a_volume_that_is_anonymous_on_purpose_hinders_nothing() {
         assert_eq!(change(&world, force), Ok(()));
     }
 }
+
+#[test]
+fn no_change_returns_from_a_saved_copy_to_an_anonymous_volume() {
+    let world = running(|spec| spec.task.containers[0].mounts = vec![at("/pg", "db-saved1")]);
+    for (mount, is_admitted) in [
+        (at("/pg/data", "data"), false),
+        (at("/pg", ""), false),
+        (at("/pg", "other"), true),
+        (at("/moved", "db-saved1"), true),
+    ] {
+        let result = change(&world, |spec| spec.task.containers[0].mounts = vec![mount]);
+        assert_eq!(result.is_ok(), is_admitted, "{result:?}");
+    }
+}
