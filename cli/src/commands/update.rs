@@ -10,6 +10,7 @@ use swarmlet_proto::v1;
 use swarmlet_proto::v1::planned_change::Change;
 use swarmlet_proto::v1::update_service_request::Change as Asked;
 
+use super::deploy::outcome::INTERRUPTED;
 use super::project::name::{self, Prefer};
 use super::{certificate, guards, image_definitions, job_runs, plan, registry_auth, warn};
 use crate::args::{ServiceRestartArgs, ServiceRollbackArgs, ServiceUpdateArgs, WaitFlags};
@@ -65,6 +66,7 @@ pub(super) async fn update(args: &ServiceUpdateArgs, client: &Client) -> Result<
                 args.image_definitions.is_none(),
                 "interrupted: the later services of the file were not updated"
             );
+            return Ok(ExitCode::from(INTERRUPTED));
         }
     }
     match args.flags.plan.dry_run {
@@ -103,11 +105,10 @@ pub(super) async fn restart(args: &ServiceRestartArgs, client: &Client) -> Resul
     }
     for (index, request) in requests.into_iter().enumerate() {
         let later = args.services[index + 1..].join(", ");
-        let outcome = send(request, &edit, &args.wait, client).await?;
-        ensure!(
-            outcome == Outcome::Done || later.is_empty(),
-            "interrupted: {later} did not restart"
-        );
+        if send(request, &edit, &args.wait, client).await? == Outcome::Interrupted {
+            ensure!(later.is_empty(), "interrupted: {later} did not restart");
+            return Ok(ExitCode::from(INTERRUPTED));
+        }
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -216,10 +217,11 @@ pub(super) async fn rollback(args: &ServiceRollbackArgs, client: &Client) -> Res
         let awaited = [Awaited::new(&answer.id, Aim::Rollback)?];
         if progress::follow(client, &awaited, &args.wait)
             .await?
-            .is_some()
+            .is_none()
         {
-            guards::wait_for_service(&answer.id, &args.wait, client).await?;
+            return Ok(ExitCode::from(INTERRUPTED));
         }
+        guards::wait_for_service(&answer.id, &args.wait, client).await?;
     }
     Ok(ExitCode::SUCCESS)
 }
