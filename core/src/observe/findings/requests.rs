@@ -25,14 +25,28 @@ pub(super) fn find(service: &Service) -> Option<Finding> {
 
 pub(super) fn avoided(state: &State, service: &Service) -> Vec<Finding> {
     let name = &service.spec.name;
-    let found = service.failed_requests.avoided.iter().filter_map(|avoided| {
-        let task = state.task(&avoided.task).filter(|task| task.is_member())?.name();
-        let remedy = format!(
-            "read `swarmlet service logs {}`; to replace the tasks, run `swarmlet service update --force {name}`",
-            avoided.task
-        );
-        let found = Warning.of("services", format!("task {task} is {avoided}"), &remedy);
-        Some(found.posted("task-avoided", &task, Some(avoided.since.after(POSTED_AFTER))))
-    });
+    let found = service
+        .failed_requests
+        .avoided
+        .iter()
+        .filter_map(|avoided| {
+            let task = state
+                .task(&avoided.task)
+                .filter(|task| task.is_member())?
+                .name();
+            // A forced update would continue with the rejected version.
+            let cure = if service.is_held() {
+                "correct the paused update, or roll it back".to_owned()
+            } else {
+                format!("to replace the tasks, run `swarmlet service update --force {name}`")
+            };
+            let remedy = format!("read `swarmlet service logs {}`; {cure}", avoided.task);
+            let found = Warning.of("services", format!("task {task} is {avoided}"), &remedy);
+            Some(found.posted(
+                "task-avoided",
+                &task,
+                Some(avoided.since.after(POSTED_AFTER)),
+            ))
+        });
     found.collect()
 }

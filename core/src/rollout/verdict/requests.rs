@@ -44,7 +44,9 @@ pub(crate) fn judge_requests(
             } else {
                 Verdict::Failed(Failure {
                     service: service.spec.name.clone(),
-                    reason: format!("all changes are applied, but {problem}"),
+                    reason: format!(
+                        "all changes are applied and are not rolled back, but {problem}"
+                    ),
                     task: None,
                 })
             };

@@ -48,7 +48,7 @@ pub fn check_removal<'a>(
     Err(format!(
         "port {} of service {} would become public, because it inherits the option {} from a service that would be \
          removed: first set that option on the port, or remove service {}; to make the port public, pass \
-         --allow-unguarded (swarmlet 0.4), or first remove the option from the other route",
+         --allow-unguarded to swarmlet (0.4 or later), or first remove the option from the other route",
         port.describe(),
         spec.name,
         guard.key,
