@@ -116,7 +116,8 @@ fn a_deployment_that_leaves_a_service_failing_exits_with_1_and_is_not_rolled_bac
     let (shop, port) = (Shop::new(1), free_port());
     let write = |more: &str| {
         let text = format!(
-            "name: shop\nservices:\n  web: {{image: whoami, x-update-warm-up: 1s, {more}, \
+            "name: shop\nnetworks: {{bridge: {{external: true}}}}\n\
+             services:\n  web: {{image: whoami, networks: [bridge], x-update-warm-up: 1s, {more}, \
              deploy: {{update_config: {{monitor: 1s}}}}, ports: [{{published: {port}, target: 80, x-path: /}}]}}"
         );
         fs::write(shop.path("compose.yaml"), text).unwrap();

@@ -61,7 +61,10 @@ pub(super) fn record(program: &Path, lists: &mut Lists) -> Vec<String> {
             continue;
         }
         lists.add(name, &step, [result]);
-        lists.add("json.txt", &step, list::fields(&data));
+        let mut fields = list::fields(&data);
+        // These keys are node IDs, which differ in each run.
+        fields.retain(|field| !field.starts_with(".Backups.Observed.Mounts."));
+        lists.add("json.txt", &step, fields);
         if step.ends_with(" /metrics") {
             // This one has series only on a machine that has a problem, such as a full disk.
             let mut metrics = list::metrics(&data);
