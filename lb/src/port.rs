@@ -451,6 +451,10 @@ impl Port {
         self.lock().rotation.is_panicking()
     }
 
+    pub(crate) fn has_leases(&self) -> bool {
+        self.counters.active.load(Ordering::Relaxed) > 0
+    }
+
     /// The HTTP requests of each endpoint that has had any, by its id.
     pub(crate) fn endpoint_requests(&self) -> Vec<(String, crate::status::EndpointRequests)> {
         let choice = self.lock();

@@ -186,10 +186,14 @@ impl Published {
                 true => served.requests = port.requests.read(),
                 false => (served.connections, served.unserved) = (port.accepted(), port.unserved()),
             }
-            (served.connections + served.requests.total() > 0).then(|| Served {
-                service: port.edge().service.clone(),
-                endpoints: port.endpoint_requests(),
-                ..served
+            // If all requests hang, none has ended.
+            let has_open_requests = listener.is_http() && port.has_leases();
+            (has_open_requests || served.connections + served.requests.total() > 0).then(|| {
+                Served {
+                    service: port.edge().service.clone(),
+                    endpoints: port.endpoint_requests(),
+                    ..served
+                }
             })
         })
     }

@@ -13,11 +13,17 @@ const UPLOAD: &str =
     "PUT / HTTP/1.1\r\nHost: a.test\r\nTransfer-Encoding: chunked\r\n\r\n1\r\na\r\n";
 const STREAM: &str = "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n1\r\nb\r\n";
 const ERROR: &str = "HTTP/1.1 500 Error\r\nConnection: close\r\nContent-Length: 0\r\n\r\n";
-const TIMEOUT: Duration = Duration::from_secs(1);
+const TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Site {
     async fn served(&mut self) -> Served {
-        self.mesh.client.served().await.unwrap().remove(0)
+        self.mesh
+            .client
+            .served()
+            .await
+            .unwrap()
+            .pop()
+            .unwrap_or_default()
     }
 
     /// The endpoint's failed and unanswered requests, once this many requests have ended.
@@ -106,6 +112,7 @@ async fn a_request_is_unanswered_once_if_its_client_gives_up_or_waits_for_long()
     send(&mut stream.1, STREAM).await;
     let (impatient, patient) = (site.begin(GET).await, site.begin(GET).await);
     let mut poll = site.begin(&format!("{UPLOAD}0\r\n\r\n")).await;
+    assert_eq!(site.served().await.endpoints[0].1.waits.sent, 5);
     sleep(TIMEOUT).await;
     drop(impatient.0);
     let waits = |answered, unanswered, abandoned| EndpointWaits {
@@ -118,5 +125,6 @@ async fn a_request_is_unanswered_once_if_its_client_gives_up_or_waits_for_long()
     answer(&mut poll.1, &mut poll.0).await;
     drop(patient.0);
     site.expect_waits(waits(2, 3, 2)).await;
+    assert_eq!(site.bad_requests_among(3).await, 3);
     assert_eq!(site.served().await.requests.by_class, [0, 1, 0, 2, 0]);
 }
