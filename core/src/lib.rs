@@ -52,7 +52,7 @@ mod traffic;
 
 pub use data::{
     anonymous_data, backup_schedule, backup_sets, cleanup, data_warnings, evacuation, files,
-    images, inner_volumes, operations, restore, untied_writers, volumes,
+    images, operations, restore, untied_writers, volumes,
 };
 pub use nodes::{
     clock, diagnosis, disk_space, divergence, engine_restart, expulsion, hosts, leader, liveness,
@@ -66,6 +66,7 @@ pub use rollout::{
     secret_variables, verdict,
 };
 pub use round::next_deadline;
+use tasks::removal_order;
 pub use tasks::{
     assignment, autoscale, aws_roles, check, drain, one_off, orchestrator, rebalance, removal,
     rerun, restart_policy, scheduler, triggers,
@@ -75,3 +76,10 @@ pub use traffic::{
     certificates, endpoints, failed_requests, fall_back, guard_delivery, guards, networks,
     private_ports, redirects,
 };
+
+/// Keeps the data of an image's `VOLUME` that lies below a mount.
+pub mod inner_volumes {
+    // Version 0.4.0 offers `admit` here.
+    pub use crate::data::anonymous_data::admit;
+    pub use crate::data::inner_volumes::*;
+}

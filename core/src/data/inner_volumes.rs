@@ -11,8 +11,6 @@ use std::collections::BTreeSet;
 use crate::model::{ContainerSpec, Mount, MountKind, Node, Task, TaskState, path_below, printable};
 use crate::state::State;
 
-pub use super::anonymous_data::admit;
-
 /// Nodes with this schema keep the data.
 const KEPT_SINCE: u32 = 4;
 

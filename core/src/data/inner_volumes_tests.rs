@@ -1,5 +1,5 @@
 use super::*;
-use crate::anonymous_data::{hinders_copy, hinders_move};
+use crate::anonymous_data::{admit, hinders_copy, hinders_move};
 use crate::command::Command;
 use crate::model::{
     ContainerStatus, NodeState, NoticeKind, ServiceMode, ServiceSpec, TaskStatus, VolumeDriver,

@@ -8,7 +8,7 @@ pub mod data_warnings;
 pub mod evacuation;
 pub mod files;
 pub mod images;
-pub mod inner_volumes;
+pub(crate) mod inner_volumes;
 pub mod operations;
 pub mod restore;
 pub mod untied_writers;

@@ -9,6 +9,7 @@ pub mod one_off;
 pub mod orchestrator;
 pub mod rebalance;
 pub mod removal;
+pub(crate) mod removal_order;
 pub mod rerun;
 pub mod restart_policy;
 pub mod scheduler;

@@ -92,7 +92,7 @@ pub(super) fn private(state: &State, service: &Service) -> Vec<Finding> {
         };
         findings.push(Warning.of("private", found, &remedy));
     }
-    let inherited = crate::guards::from_removed(state, service);
+    let inherited = crate::removal::remaining_guard(state, service);
     for warning in crate::guards::bypasses(&service.spec).chain(inherited) {
         findings.extend(
             warning

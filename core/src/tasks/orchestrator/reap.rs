@@ -7,13 +7,13 @@ use super::Pass;
 use super::slot::Slot;
 use crate::command::Command;
 use crate::model::{ClusterSpec, NodeId, Service, Task};
-use crate::removal;
 use crate::scheduler::{self, FAULTY};
+use crate::{removal, removal_order};
 
 /// Stops and deletes the tasks of a service that is being removed, and finally the service.
 pub(super) fn service(pass: &mut Pass<'_>, service: &Service) {
     // A needed service stays even without tasks: it may connect a dependant with a service further down.
-    if removal::is_needed(pass.state, service) {
+    if removal_order::is_needed(pass.state, service) {
         return;
     }
     let mut empty = true;

@@ -9,7 +9,7 @@ use crate::model::{
     Cidr, Forward, LbPolicy, NAMESPACE_LABEL, Network, NetworkId, NodeId, NodeState, Service,
     ServiceId, Task, TaskId, TaskState,
 };
-use crate::removal;
+use crate::removal_order;
 use crate::state::State;
 
 /// Where another node accepts connections to its containers.
@@ -144,7 +144,7 @@ fn in_network(state: &State, network: &Network, service: &Service) -> Option<Net
     split::hold_back_in_network(state, service, &mut tasks);
     let mut attachments = service.spec.task.attachments();
     let attachment = attachments
-        .find(|(name, _)| *name == network.spec.name && removal::has_aliases(state, service));
+        .find(|(name, _)| *name == network.spec.name && removal_order::has_aliases(state, service));
     // Tasks of an earlier specification may still be in a network that the service has left.
     if attachment.is_none() && tasks.is_empty() {
         return None;

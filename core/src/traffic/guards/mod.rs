@@ -248,22 +248,6 @@ pub(crate) fn bypasses(spec: &ServiceSpec) -> impl Iterator<Item = String> {
     unguarded_port(spec).into_iter().chain(forgeable(spec))
 }
 
-/// A route of this service that relies on the guard of a removed one, as `FLAW: REMEDY`.
-pub(crate) fn from_removed(state: &State, service: &Service) -> Option<String> {
-    state.services().find(|owner| owner.is_retained)?;
-    let served = crate::endpoints::served(state.services());
-    let (removed, live): (Vec<_>, Vec<_>) = served.iter().partition(|(owner, _)| owner.removing);
-    let live = Vec::from_iter(live.iter().map(|(_, port)| &**port));
-    removed.iter().find_map(|(owner, guarding)| {
-        let port = service.settled_ports().find(|port| relies_on(port, guarding, &live))?;
-        Some(format!(
-            "port {} of service {} is protected only by the guard of the removed service {}: set the same option on \
-             that port, or deploy the stack again",
-            port.describe(), service.spec.name, owner.spec.name
-        ))
-    })
-}
-
 fn forgeable(spec: &ServiceSpec) -> Option<String> {
     let mut allowing = spec
         .ports

@@ -1,7 +1,7 @@
 //! Removals of single services from a stack whose routes share guards.
 
 use super::*;
-use crate::removal::{ReliantRoutes, request};
+use crate::removal::{ReliantRoutes, remaining_guard, request};
 
 /// `web` and `admin` rely on each other's guards, and `api` on both.
 fn stack() -> World {
@@ -69,7 +69,7 @@ fn a_single_removal_needs_consent() {
 fn a_remaining_guard_is_reported_until_its_route_is_published_again() {
     let mut world = stack();
     let finding =
-        |world: &World| from_removed(&world.state, world.state.service_named("api").unwrap());
+        |world: &World| remaining_guard(&world.state, world.state.service_named("api").unwrap());
     remove(&mut world, 1, ReliantRoutes::KeepGuardInStack).unwrap();
     assert!(finding(&world).unwrap().contains("removed service web"));
     assert!(lost(&world.state, &site("web", &["a.test/"])).is_some());
