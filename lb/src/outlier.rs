@@ -41,9 +41,9 @@ mod tests;
 
 use std::{collections::BTreeMap, time::Duration};
 
-use self::evidence::{Evidence, Measure, SHORTEST_SILENCE, Sample, Totals, Verdict};
+pub(crate) use self::evidence::SHORTEST_SILENCE;
+use self::evidence::{Evidence, Measure, Sample, Totals, Verdict};
 use crate::{
-    port::RequestOutcome,
     select::{Avoided, EndpointKey, Order, Rotation},
     status::OutlierReason,
 };
@@ -379,18 +379,6 @@ impl Detector {
             {
                 member.release(now);
             }
-        }
-    }
-}
-
-impl Reply {
-    /// A client that leaves early fails no request. But the endpoint was silent while it `waited`, and peers may not be.
-    pub(crate) fn of(outcome: RequestOutcome, waited: Duration) -> Self {
-        match outcome {
-            RequestOutcome::Served => Self::Good,
-            RequestOutcome::Failed => Self::Failed,
-            RequestOutcome::Spoilt if waited < SHORTEST_SILENCE => Self::Unsent,
-            RequestOutcome::Unanswered | RequestOutcome::Spoilt => Self::Abandoned,
         }
     }
 }

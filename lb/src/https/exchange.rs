@@ -188,7 +188,7 @@ impl Exchange {
             );
             let head_at = head_at.filter(|_| outcome != RequestOutcome::Spoilt);
             attempt.result.latency = head_at.map_or(waited, |at| at.duration_since(request.at));
-            self.report(outcome, Reply::of(outcome, waited), now);
+            self.report(outcome, outcome.for_outlier_detection(waited), now);
         } else if matches!(event, RequestEvent::Error | RequestEvent::CallError)
             && attempt.result.outcome == RequestOutcome::Served
             && request.outcome(event, self.unread_for, Instant::now()) == RequestOutcome::Failed

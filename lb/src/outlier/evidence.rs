@@ -21,7 +21,7 @@ const CONVINCING: f64 = 9.0;
 /// The surprise of a silence: one in 160,000.
 const CONVINCING_SILENCE: f64 = 12.0;
 /// A scheduler or a garbage collector may stop any program for this long.
-pub(super) const SHORTEST_SILENCE: Duration = Duration::from_millis(100);
+pub(crate) const SHORTEST_SILENCE: Duration = Duration::from_millis(100);
 /// A queue that chance has built is gone after this time.
 const SHORTEST_SLOWNESS: Duration = Duration::from_millis(800);
 /// The first bound of latencies; each further one is twice as long. No request below the second bound is slow.

@@ -15,6 +15,7 @@ use std::{
 };
 
 use super::watch::lock;
+use crate::outlier::{Reply, SHORTEST_SILENCE};
 
 /// An open request counts as unanswered after this time. Few healthy programs pause for so long.
 pub(super) const UNANSWERED_AFTER: Duration = Duration::from_secs(5);
@@ -65,6 +66,18 @@ pub(crate) struct SentRequest {
     pub(crate) at: Instant,
     /// Present if it has a body.
     pub(crate) upload: Option<UploadProgress>,
+}
+
+impl RequestOutcome {
+    /// A client that leaves early fails no request. But the endpoint was silent while it `waited`, and peers may not be.
+    pub(crate) fn for_outlier_detection(self, waited: Duration) -> Reply {
+        match self {
+            Self::Served => Reply::Good,
+            Self::Failed => Reply::Failed,
+            Self::Spoilt if waited < SHORTEST_SILENCE => Reply::Unsent,
+            Self::Unanswered | Self::Spoilt => Reply::Abandoned,
+        }
+    }
 }
 
 impl UploadProgress {
