@@ -28,6 +28,8 @@ const NOT_RECORDED: &[&str] = &[
     // These need managers of two versions.
     "RaiseSchema",
     "RetireFile",
+    // No release has it yet.
+    "RemoveAndRetainService",
     // These need EC2.
     "ScaleHosts",
     "SetInstance",
