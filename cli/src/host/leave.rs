@@ -3,12 +3,10 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{Result, bail};
-use swarmlet_core::model::RuntimeKind;
-use swarmlet_daemon::earlier_node::Search;
-use swarmlet_daemon::{DEFAULT_DATA_DIR, DaemonFailure, Layout, Settings};
+use swarmlet_daemon::{DEFAULT_DATA_DIR, DaemonFailure, Layout};
 use swarmlet_proto::v1;
 
-use super::install::settings;
+use super::install::{earlier_nodes, settings};
 use super::membership::request_leave;
 use crate::args::DEFAULT_SOCKET;
 use crate::args::host::LeaveArgs;
@@ -40,7 +38,7 @@ pub(super) async fn run(args: &LeaveArgs, socket: &Path) -> Result<()> {
                 bail!(NOT_BROKEN);
             }
         }
-        let notes = search(&layout)?.leave().await?;
+        let notes = earlier_nodes::search(&layout)?.leave().await?;
         if notes.is_empty() {
             return Err(error);
         }
@@ -58,24 +56,6 @@ pub(super) fn installed_data_dir(socket: &Path) -> Option<PathBuf> {
     };
     (socket == setting("SWARMLET_SOCKET", DEFAULT_SOCKET))
         .then(|| setting("SWARMLET_DATA_DIR", DEFAULT_DATA_DIR))
-}
-
-/// The search for earlier nodes, with the variables of this command or else of the installed daemon.
-pub(super) fn search(layout: &Layout) -> Result<Search> {
-    let variable = |name| {
-        std::env::var(name)
-            .ok()
-            .or_else(|| settings::of_daemon(name))
-    };
-    let mut settings = Settings::default();
-    settings.stored.docker_host = variable("DOCKER_HOST");
-    if variable("SWARMLET_RUNTIME").as_deref() == Some("process") {
-        settings.runtime = RuntimeKind::Process;
-    }
-    if let Some(listen) = variable("SWARMLET_LISTEN_ADDR") {
-        settings.stored.listen = swarmlet_daemon::address(&listen, settings.stored.listen.port())?;
-    }
-    Search::new(layout, &settings)
 }
 
 async fn through_daemon(args: &LeaveArgs, socket: &Path) -> Result<()> {

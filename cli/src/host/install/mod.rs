@@ -4,6 +4,7 @@
 //! `packaging/` has the files for both. Start reading at [`install`]. [`files`] defines the
 //! files, and [`mod@halt`] stops a node.
 
+pub(crate) mod earlier_nodes;
 mod files;
 mod place;
 pub(crate) mod settings;
@@ -160,7 +161,7 @@ async fn halt_all(layout: &Layout) -> Result<Halted> {
     let halted = halt::halt(layout).await;
     // Fails if the daemon is still running. Other errors come from the files, which the search does not need.
     halt::stop_daemon(layout).await?;
-    if let Some(note) = super::leave::search(layout)?.stop().await?.note() {
+    if let Some(note) = earlier_nodes::search(layout)?.stop().await?.note() {
         print(&format!("{note}\n"))?;
     }
     Ok(halted.unwrap_or_default())
