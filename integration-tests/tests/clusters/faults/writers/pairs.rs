@@ -34,6 +34,10 @@ impl SharedLog {
         cluster.hosts.import(&shell)?;
         // No other host could share a path below /tmp or /run.
         let directory = Path::new("/var/tmp").join(format!("{}-shared", cluster.hosts.run_name()));
+        // The writer of an earlier test may have created its log again during the removal.
+        if directory.exists() {
+            fs::remove_dir_all(&directory)?;
+        }
         fs::create_dir(&directory)?;
         let mount = format!("--mount=type=bind,source={},target=/s", directory.display());
         let mut log = Self {
