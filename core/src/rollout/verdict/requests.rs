@@ -3,10 +3,15 @@
 //! The updater lets such a version through if the old one failed as well. Nothing shows that a rollback would help, so none
 //! follows. The command must still not succeed.
 
+use std::time::Duration;
+
 use super::{Report, Verdict};
 use crate::failed_requests::opened_at;
 use crate::model::{Failure, Service, Timestamp};
 use crate::state::State;
+
+/// An outage ends only after some seconds of good answers, so it may outlast the warm-up.
+const RECOVERY: Duration = Duration::from_secs(10);
 
 /// Acts only once all reports have converged, because the change of another service may be the cure. `since` is the start
 /// of the command.
@@ -34,7 +39,9 @@ pub(crate) fn judge_requests(
             && let Some(problem) = problem(service).filter(|_| service.spec.release.fail_on_5xx())
         {
             report.warnings.retain(|warning| *warning != problem);
-            let due_at = last_start.after(service.spec.release.warm_up());
+            let due_at = last_start
+                .after(service.spec.release.warm_up())
+                .after(RECOVERY);
             report.verdict = if now < due_at {
                 let left = due_at.since(now).as_secs() + 1;
                 let outlook =

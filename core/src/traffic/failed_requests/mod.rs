@@ -191,7 +191,7 @@ impl<'a> Case<'a> {
         let errors = Some(latest).filter(|_| !history.has_recovered_for(OUTAGE_OVER_AFTER));
         let silence = waits.silence(OUTAGE_OVER_AFTER);
         let proven = errors.filter(|totals| is_broken(*totals)).or_else(|| {
-            let silence = silence.filter(|silence| self.is_outage(silence))?;
+            let silence = silence.and_then(|_| self.proven_silence())?;
             Some(silence.totals.as_errors())
         });
         let found = proven.map(|totals| RequestOutage {
@@ -211,20 +211,23 @@ impl<'a> Case<'a> {
                 || (recent.totals.sent > 0 && self.now.since(recent.first) < UNANSWERED_REPORT)
                 || self.running().any(|task| task.created_at <= outage.since));
         // The lower limits keep the finding from flapping.
-        let lasts = errors.is_some_and(|totals| totals.reaches(40)) || silence.is_some();
+        let lasts = errors.is_some_and(|totals| totals.reaches(40))
+            || found.is_some()
+            || silence.is_some_and(|silence| !silence.has_recovered_from(outage.totals.waits));
         (lasts || is_unknown).then_some(outage)
     }
 
-    fn is_outage(&self, silence: &Period) -> bool {
-        let is_fault = || {
-            let all = self.waits(self.state.tasks_of(&self.service.id));
-            let baseline = all.baseline(silence, OUTAGE_AFTER_WAITING);
-            baseline.usual.totals.answered > 0 && silence.is_fault(&baseline, self.now)
-        };
-        rules::is_in_force(self.state, rules::UNANSWERED_REQUESTS)
+    /// Includes the tasks that have stopped, whose answers would otherwise seem to be missing.
+    fn proven_silence(&self) -> Option<Period> {
+        let all = self.waits(self.state.tasks_of(&self.service.id));
+        let silence = all.silence(OUTAGE_OVER_AFTER)?;
+        let baseline = all.baseline(&silence, OUTAGE_AFTER_WAITING);
+        let is_proven = rules::is_in_force(self.state, rules::UNANSWERED_REQUESTS)
             && silence.totals.unanswered >= LEAST_UNANSWERED
             && self.now.since(silence.first) >= LASTING
-            && is_fault()
+            && baseline.usual.totals.answered > 0
+            && silence.is_fault(&baseline, self.now);
+        is_proven.then_some(silence)
     }
 
     fn running(&self) -> impl Iterator<Item = &'a Task> + use<'a> {

@@ -24,6 +24,9 @@ const STEADY_STEPS: u64 = 4;
 /// Steady traffic lacks this many answers by chance less than once in 10,000 times.
 const MISSING_ANSWERS: f64 = 12.0;
 
+/// Up to this share of abandoned requests, a site is taken to have no polls that their clients end.
+const RARELY_ABANDONED: f64 = 0.02;
+
 /// The waits of clients, in steps of time.
 #[derive(Debug, Clone, Default)]
 pub(super) struct WaitHistory(BTreeMap<Timestamp, WaitTotals>);
@@ -39,6 +42,8 @@ pub(super) struct Period {
     pub(super) last_unanswered: Option<Timestamp>,
     last_answer: Option<Timestamp>,
     steps_with_answers: u64,
+    /// The answers of the last [`LASTING`].
+    recent_answers: u64,
 }
 
 /// What a silence is compared with.
@@ -122,6 +127,12 @@ impl Period {
     /// Whether a good part of the requests got prompt answers. That also holds if there were no requests.
     pub(super) fn is_prompt(&self) -> bool {
         self.prompt_answers().saturating_mul(ONE_IN - 1) >= self.totals.unanswered
+            && (self.totals.answered > 0 || self.totals.sent == 0)
+    }
+
+    /// Whether answers come much faster than during an outage. Long polls may still outnumber them.
+    pub(super) fn has_recovered_from(&self, outage: WaitTotals) -> bool {
+        self.recent_answers / 2 > outage.answered
     }
 
     /// Whether neither long polls nor chance explain this silence.
@@ -134,13 +145,19 @@ impl Period {
         let (new, old, lasted) = (self.totals, usual.totals, now.since(self.first));
         let scale = share * lasted.div_duration_f64(usual.last.since(usual.first).max(LASTING));
         let expected_answers = usual.prompt_answers() as f64 * scale;
-        let has_lost_answers = new.answered.saturating_mul(ONE_IN) as f64 <= expected_answers;
+        let has_lost_answers = new.answered.saturating_mul(ONE_IN) as f64 <= expected_answers
+            && self.recent_answers.saturating_mul(ONE_IN) as f64
+                <= expected_answers * LASTING.div_duration_f64(lasted.max(LASTING));
         // The usual traffic may be too little for statistics.
         let is_unprecedented = old.unanswered == 0 && new.unanswered >= SAMPLE;
 
         let abandoned =
             |of: WaitTotals| Part::of(of.abandoned, of.abandoned.saturating_add(of.answered));
-        let clients_give_up = new.abandoned >= (new.unanswered / 2).max(3)
+        // Where clients often give up, a task with few requests may get only such clients.
+        let is_unusual =
+            abandoned(old).rate() < RARELY_ABANDONED || expected_answers >= MISSING_ANSWERS;
+        let clients_give_up = is_unusual
+            && new.abandoned >= (new.unanswered / 2).max(3)
             && new.abandoned as f64 > 2.0 * old.abandoned as f64 * scale
             && (is_unprecedented || weight(abandoned(new), abandoned(old)) >= CERTAIN);
 
@@ -174,6 +191,9 @@ impl Period {
     fn prepend(&mut self, at: Timestamp, step: WaitTotals) {
         (self.first, self.last) = (at, self.last.max(at));
         self.totals.add(step);
+        if self.last.since(at) < LASTING {
+            self.recent_answers = self.totals.answered;
+        }
         if step.answered > 0 {
             self.steps_with_answers += 1;
             self.last_answer.get_or_insert(at);

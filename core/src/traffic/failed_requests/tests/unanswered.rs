@@ -199,7 +199,7 @@ fn a_failing_service_fails_no_command_without_the_check_or_without_requests_to_t
 }
 
 /// Updates under long polls and clients that leave, to a version that answers nothing in a warm-up of up to 25 s.
-fn failures_among_healthy_updates(count: u64) -> usize {
+fn failures_among_healthy_updates(seeds: impl Iterator<Item = u64>) -> usize {
     let fails = |seed: &u64| {
         let mut random = Random::new(*seed);
         let mut draw = |values: &[u64]| values[(random.next_u64() % values.len() as u64) as usize];
@@ -236,17 +236,19 @@ fn failures_among_healthy_updates(count: u64) -> usize {
         }
         result.is_err()
     };
-    (0..count).filter(fails).count()
+    seeds.filter(fails).count()
 }
 
 #[test]
 fn healthy_updates_succeed_with_long_polls_and_impatient_clients() {
-    assert_eq!(failures_among_healthy_updates(25), 0);
+    // Without a baseline, with an outage during the warm-up, and with few requests for each task.
+    let hard = [364, 414, 704, 747, 903, 1229, 1448, 1634, 1899];
+    assert_eq!(failures_among_healthy_updates((0..10).chain(hard)), 0);
 }
 
 #[test]
 fn slow_under_a_thousandth_of_healthy_updates_with_unanswered_requests_fail() {
-    let failures = failures_among_healthy_updates(3_000);
-    println!("{failures} of 3,000 healthy updates failed");
-    assert!(failures < 3);
+    let failures = failures_among_healthy_updates(0..6_000);
+    println!("{failures} of 6,000 healthy updates failed");
+    assert!(failures < 6);
 }
