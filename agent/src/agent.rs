@@ -425,6 +425,11 @@ impl Agent {
         }
     }
 
+    /// Keeps the anonymous volumes of all tasks that are removed from now on.
+    pub fn keep_volumes(&self) {
+        self.runtime.keep_volumes();
+    }
+
     /// Leaves the cluster: tells the managers, stops and removes every task, stops the agent, and deletes its stored
     /// data.
     ///

@@ -146,6 +146,9 @@ pub trait Runtime: Send + Sync {
         task: &'a TaskId,
     ) -> BoxFuture<'a, Result<(), RuntimeError>>;
 
+    /// From now on, the removal of a task keeps its anonymous volumes.
+    fn keep_volumes(&self) {}
+
     /// Removes this node's networks in the runtime, except those in use.
     fn tidy_networks<'a>(
         &'a self,

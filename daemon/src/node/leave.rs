@@ -23,6 +23,10 @@ impl Node {
     /// Docker's message about leaving managers.
     pub(crate) async fn may_leave(&self, how: Leaving) -> Result<()> {
         let force = how == Leaving::Forced;
+        if force {
+            // Advice for emergencies relies on this. Tasks may end as soon as the other managers know of the departure.
+            self.agent.keep_volumes();
+        }
         self.hand_over_blobs(how).await?;
         const MANAGER: &str = "You are attempting to leave the swarm on a node that is \
              participating as a manager.";

@@ -146,6 +146,8 @@ pub struct DockerRuntime {
     volume_searches: volume_files::VolumeSearches,
     /// Whether no container has data to carry over: see [`inner_volumes`].
     has_no_coverings: Arc<AtomicBool>,
+    /// Set by [`Runtime::keep_volumes`].
+    keeps_volumes: Arc<AtomicBool>,
     /// The networks that the engine has had since the last failed start. Held while networks are changed.
     networks: Arc<Mutex<BTreeSet<NetworkId>>>,
     /// Number of the engine's CPUs in billionths, as last reported; zero before the first report.
@@ -187,6 +189,7 @@ impl DockerRuntime {
             unlimited_logs: Unlimited::default(),
             volume_searches: volume_files::VolumeSearches::default(),
             has_no_coverings: Arc::default(),
+            keeps_volumes: Arc::default(),
             networks: Arc::default(),
             nano_cpus: Arc::default(),
             docker_config: registry::config_dir(),
@@ -350,6 +353,10 @@ impl Runtime for DockerRuntime {
         task: &'a TaskId,
     ) -> BoxFuture<'a, Result<(), RuntimeError>> {
         self.remove_task(scope, task).boxed()
+    }
+
+    fn keep_volumes(&self) {
+        self.keeps_volumes.store(true, Ordering::Relaxed);
     }
 
     fn tidy_networks<'a>(

@@ -264,7 +264,8 @@ impl DockerRuntime {
         }
         if let Some(id) = self.find(scope, task).await? {
             let has_data = self.carry_over_from(&id).await?;
-            self.remove_with(&id, RemoveContainerOptionsBuilder::new().v(!has_data))
+            let keeps_volumes = has_data || self.keeps_volumes.load(Ordering::Relaxed);
+            self.remove_with(&id, RemoveContainerOptionsBuilder::new().v(!keeps_volumes))
                 .await?;
         }
         network::remove_resolver(scope, task);

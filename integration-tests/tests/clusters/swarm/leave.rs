@@ -199,3 +199,24 @@ fn the_last_manager_leaves_by_force_only() {
         check_gone(&cluster, host).unwrap();
     }
 }
+
+#[test]
+fn only_a_forced_leave_keeps_anonymous_volumes() {
+    let cluster = Cluster::start(1).unwrap();
+    let mount = "--mount=type=volume,target=/data";
+    cluster
+        .create(&["--name=ng", "--mode=global", mount, "whoami"])
+        .unwrap();
+    for (number, flags, kept) in [(1, &[][..], 0), (2, &["--force"], 1), (0, &["--force"], 1)] {
+        let host = &cluster.hosts[number];
+        let volumes = || {
+            let listed = host.docker(&["volume", "ls", "--quiet"]).unwrap();
+            listed.success().unwrap().lines().count()
+        };
+        assert_eq!(volumes(), 1);
+        let left = host.swarmlet(&[&["leave"], flags].concat()).unwrap();
+        left.success().unwrap();
+        check_gone(&cluster, host).unwrap();
+        assert_eq!(volumes(), kept, "{}", host.name());
+    }
+}
