@@ -2,6 +2,7 @@
 
 mod failed_requests;
 mod history;
+mod interruptions;
 mod releases;
 
 use std::fs;

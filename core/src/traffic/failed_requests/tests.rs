@@ -504,6 +504,21 @@ fn an_avoided_task_is_a_finding_until_no_balancer_has_named_it_for_a_while() {
 }
 
 #[test]
+fn no_forced_update_is_advised_while_it_would_spread_a_rejected_version() {
+    for (image, advises_force) in [("v0", true), ("100", false)] {
+        let mut site = Site::new(3, "0", 10, |_| {});
+        site.deploy(image);
+        let task = site.world.members()[0].clone();
+        let report = [(task.id, OutlierReason::Failing)].into();
+        site.outliers.insert(task.node.unwrap(), report);
+        site.run(1);
+        let all = findings::all(&site.world.state, site.world.now);
+        let avoided = all.iter().find(|one| one.kind == "task-avoided").unwrap();
+        assert_eq!(avoided.remedy.contains("--force"), advises_force, "{image}");
+    }
+}
+
+#[test]
 fn balancers_compare_scaled_tasks_with_each_other_and_new_tasks_only_after_their_update() {
     let mut site = Site::new(2, "0", 10, |_| {});
     let versions = |site: &Site| {
