@@ -76,7 +76,7 @@ pub(crate) async fn run(args: DoctorArgs, socket: &Path) -> Result<ExitCode> {
         layout,
         advertise: args.advertise_addr.unwrap_or_default(),
     };
-    let earlier = earlier_nodes(&case).await;
+    let (earlier, engine) = tokio::join!(earlier_nodes(&case), engine::look(&case));
     let mut findings = host::look(&case, answer.is_some());
     if earlier.is_some() || case.layout.load().is_err() {
         // The old balancer has this port, and stopping only that process would leave the containers running.
@@ -86,7 +86,7 @@ pub(crate) async fn run(args: DoctorArgs, socket: &Path) -> Result<ExitCode> {
     if args.join.is_empty() {
         findings.extend(address(&case));
     }
-    findings.extend(engine::look(&case).await);
+    findings.extend(engine);
     let (instance, backups) = tokio::join!(aws::look(&case), aws::backups(&case, socket));
     findings.extend(instance.into_iter().chain(backups.unwrap_or_default()));
     findings.extend(match answer {
