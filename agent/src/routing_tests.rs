@@ -40,6 +40,7 @@ fn table(version: u64, endpoints: Vec<Endpoint>) -> Table {
             outlier_detection: false,
             expects_endpoint: false,
             opens_on_request: false,
+            follows_primary: false,
             options: Default::default(),
             endpoints,
         }],

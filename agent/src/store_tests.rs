@@ -35,6 +35,7 @@ fn table() -> Table {
             outlier_detection: false,
             expects_endpoint: false,
             opens_on_request: false,
+            follows_primary: false,
             options: Default::default(),
             endpoints: vec![endpoint],
         }],

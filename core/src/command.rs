@@ -331,6 +331,8 @@ pub enum Command {
         /// It replaces the earlier record.
         found: Box<crate::model::FailedRequests>,
     },
+    /// Records the roles in a service with a primary check.
+    NotePrimary(Box<crate::model::PrimaryNote>),
     /// Ends the wait of a service whose dependencies are ready.
     EndWait {
         /// The service.

@@ -19,7 +19,7 @@
 //! | `rollout` | [`edit`] changes a specification, and [`admission`] checks it. [`release`] judges a canary or a blue-green update, [`verdict`] a service, and [`deployment`] a stack. |
 //! | `nodes` | [`liveness`] says which nodes are ready, [`diagnosis`] what is wrong with them, [`seats`] which are managers, and [`disk_space`] which of them can lead. [`notices`], [`rejoin`] and [`recovery`] handle hosts that go or return, and [`engine_restart`] the containers that a shutdown stops. |
 //! | `data` | [`volumes`] says where data is, and [`operations`] backs it up, restores and moves it, also for [`backup_schedule`] and [`evacuation`]. [`restore`] returns a cluster to a backup. [`images`], [`files`], [`backup_sets`] and [`cleanup`] decide what stays. |
-//! | `traffic` | [`endpoints`] derives the routing table, [`networks`] creates the default network, and [`certificates`] says when to order and to renew. [`failed_requests`] judges the answers of tasks. |
+//! | `traffic` | [`endpoints`] derives the routing table, [`networks`] creates the default network, and [`certificates`] says when to order and to renew. [`failed_requests`] judges the answers of tasks, and [`primary`] follows the primary of a database. |
 //! | `observe` | [`events`], [`findings`], [`notifications`] and [`condition`] tell people what happens. [`logs`] and [`exec`] choose the tasks for a user's command. [`usage`] keeps the history of CPU, memory and traffic. [`viewer`] hides free text. [`selftest`] hides and removes the objects of a self-test. |
 //!
 //! A [`plan`](plan::plan) plays rounds on a copy of the state, to show what a change does to tasks. It assumes that waits end
@@ -73,7 +73,7 @@ pub use tasks::{
 };
 use traffic::handover;
 pub use traffic::{
-    certificates, endpoints, failed_requests, fall_back, guard_delivery, guards, networks,
+    certificates, endpoints, failed_requests, fall_back, guard_delivery, guards, networks, primary,
     private_ports, redirects,
 };
 

@@ -28,6 +28,7 @@ mod one_off;
 mod operation;
 mod placement;
 mod ports;
+mod primary;
 mod problem;
 mod raw;
 mod release;

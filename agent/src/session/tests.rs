@@ -147,6 +147,7 @@ fn serving(task: &Task) -> Kind {
         outlier_detection: false,
         expects_endpoint: false,
         opens_on_request: false,
+        follows_primary: false,
         options: Default::default(),
         endpoints: vec![endpoint(task, 1), endpoint(&fake::task(6, |_| {}), 3)],
     };

@@ -26,6 +26,7 @@ mod network;
 mod node;
 mod notifier;
 mod operation;
+mod primary;
 mod rebalance;
 mod rejection;
 mod release;
@@ -197,6 +198,7 @@ fn one(state: &mut State, change: Change, command: &Command) -> Outcome {
         Command::NoteFailedRequests { id, found } => {
             service::note_failed_requests(state, id, found)
         }
+        Command::NotePrimary(note) => primary::note(state, change, note),
         Command::StepRelease(step) => release::step(state, change, step),
         Command::OpenGate { id, deployment } => gate::open(state, change, id, deployment),
         Command::HandOver { id, expected } => gate::hand_over(state, change, id, *expected),

@@ -64,6 +64,7 @@ pub(super) fn create(
         is_retained: false,
         restored_volumes: Vec::new(),
         stack_rollback_version: None,
+        primary: crate::model::PrimaryStatus::default(),
     };
     state.services.insert(id.clone(), Arc::new(service));
     state.set_addresses(id, addresses);

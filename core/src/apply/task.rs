@@ -86,6 +86,7 @@ fn made(service: &Service, new: &NewTask, change: Change) -> Task {
         private_ports: false,
         interruption: None,
         may_start_alone: None,
+        primary_check: None,
         moving: false,
         draining: None,
     }

@@ -276,6 +276,12 @@ pub(super) fn adopt(state: &mut State, change: Change) -> Vec<Changed> {
 
 /// Makes a copy the one that tasks use.
 pub(super) fn choose(state: &mut State, change: Change, copy: &VolumeCopy) -> Outcome {
+    let mut changed = record_choice(state, change, copy)?;
+    changed.extend(super::primary::trust_volume(state, change, &copy.name));
+    Ok(changed)
+}
+
+fn record_choice(state: &mut State, change: Change, copy: &VolumeCopy) -> Outcome {
     let VolumeCopy {
         name,
         node,

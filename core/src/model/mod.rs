@@ -50,6 +50,7 @@ mod placement;
 mod policy_rules;
 mod port_range;
 mod ports;
+mod primary;
 mod problem;
 mod reach;
 mod release;
@@ -145,6 +146,7 @@ pub use placement::{
 pub use port_range::{PortRange, PublishedRange};
 pub(crate) use ports::Conflict;
 pub use ports::{PortMode, PortOptions, PortSpec, Protocol, ProxyProtocol};
+pub use primary::{MemberRole, PrimaryClaim, PrimaryNote, PrimaryStatus, Switchover};
 pub use problem::{Closed, DiskUser, Impairment, NodeProblem, Place, Problem, ProblemKind};
 pub use reach::{ClosedPort, Probed, Reach};
 pub use release::{Answers, Release, ReleaseCounts, ReleasePhase, ReleaseStep, Served};
@@ -160,7 +162,7 @@ pub use settings::{
     HealthTiming, InvalidRatio, LbConfig, LbPolicy, Promotion, ReleaseConfig, RestartCondition,
     RestartPolicy, Strategy, UnhealthyAction, UpdateConfig, UpdateOrder, UpdateStrategy,
 };
-pub use settings::{Concurrency, MissedFires, Triggers};
+pub use settings::{Concurrency, MissedFires, PrimaryCheck, Triggers};
 pub use shared::Shared;
 pub use signal::signal_number;
 pub use stored_image::{

@@ -36,6 +36,7 @@ impl ServiceSpec {
             condition.get_or_insert(RestartCondition::OnFailure);
         }
         self.release.remove_empty_texts();
+        self.primary.remove_empty_texts();
         let placement = &mut self.task.placement;
         sort_by_text(&mut placement.constraints);
         normalize_platforms(&mut placement.platforms);

@@ -18,8 +18,9 @@ use super::network::ServiceAddress;
 use super::one_off::{OneOff, OneOffCommand};
 use super::origins::Origins;
 use super::ports::PortSpec;
+use super::primary::PrimaryStatus;
 use super::route_option::RouteOption;
-use super::settings::{LbConfig, ReleaseConfig, Triggers, UpdateConfig};
+use super::settings::{LbConfig, PrimaryCheck, ReleaseConfig, Triggers, UpdateConfig};
 use super::shared::Shared;
 use super::time::{Timestamp, Version};
 use super::tls::PortTls;
@@ -32,7 +33,7 @@ pub struct Service {
     /// Its identifier.
     #[serde(rename = "ID")]
     pub id: ServiceId,
-    /// Index of the last change, other than a record of failed requests or of the counts of a release.
+    /// Index of the last change, other than a record of failed requests, of roles or of the counts of a release.
     pub version: Version,
     /// When it was created.
     pub created_at: Timestamp,
@@ -76,6 +77,9 @@ pub struct Service {
     /// What the answers of its tasks have shown.
     #[serde(skip_serializing_if = "FailedRequests::is_empty")]
     pub failed_requests: FailedRequests,
+    /// The roles of its tasks, if it has a primary check.
+    #[serde(skip_serializing_if = "PrimaryStatus::is_empty")]
+    pub primary: PrimaryStatus,
     /// Whether the service is being removed: its tasks stop, and it is deleted after the last one.
     pub removing: bool,
     /// Whether its record outlasts its removal while another service needs it: see [`removal`](crate::removal).
@@ -179,6 +183,9 @@ pub struct ServiceSpec {
     /// How connections are balanced.
     #[serde(flatten)]
     pub lb: LbConfig,
+    /// If it is not empty, only the task that passes this check gets connections.
+    #[serde(skip_serializing_if = "PrimaryCheck::is_empty")]
+    pub primary: PrimaryCheck,
     /// How updates replace tasks.
     #[serde(
         rename = "UpdateConfig",

@@ -2,8 +2,8 @@
 
 use super::service::ServiceSpec;
 use super::settings::{
-    CheckTiming, ContainerSettings, EngineSettings, Group, HealthTiming, LbConfig, ReleaseConfig,
-    RestartPolicy, Row, Topic, Triggers, UpdateConfig, Value,
+    CheckTiming, ContainerSettings, EngineSettings, Group, HealthTiming, LbConfig, PrimaryCheck,
+    ReleaseConfig, RestartPolicy, Row, Topic, Triggers, UpdateConfig, Value,
 };
 
 /// A place of a specification that contains a struct of the table.
@@ -23,11 +23,12 @@ pub enum Section {
     Update,
     Release,
     Rollback,
+    Primary,
 }
 
 impl Section {
     /// Every section.
-    pub const ALL: [Self; 10] = [
+    pub const ALL: [Self; 11] = [
         Self::Container,
         Self::Engine,
         Self::Health,
@@ -38,6 +39,7 @@ impl Section {
         Self::Update,
         Self::Release,
         Self::Rollback,
+        Self::Primary,
     ];
 
     /// The rows of its struct.
@@ -53,6 +55,7 @@ impl Section {
             Self::Lb => LbConfig::ROWS,
             Self::Update | Self::Rollback => UpdateConfig::ROWS,
             Self::Release => ReleaseConfig::ROWS,
+            Self::Primary => PrimaryCheck::ROWS,
         }
     }
 
@@ -76,6 +79,7 @@ impl Section {
             Self::Update => &spec.update,
             Self::Release => &spec.release,
             Self::Rollback => &spec.rollback,
+            Self::Primary => &spec.primary,
         })
     }
 
@@ -92,6 +96,7 @@ impl Section {
             Self::Update => &mut spec.update,
             Self::Release => &mut spec.release,
             Self::Rollback => &mut spec.rollback,
+            Self::Primary => &mut spec.primary,
         })
     }
 
@@ -101,7 +106,7 @@ impl Section {
         Some(match self {
             Self::Container | Self::Engine => "TaskTemplate/ContainerSpec",
             Self::Health => "TaskTemplate/ContainerSpec/Healthcheck",
-            Self::Check | Self::Triggers | Self::Release => return None,
+            Self::Check | Self::Triggers | Self::Release | Self::Primary => return None,
             Self::Restart => "TaskTemplate/RestartPolicy",
             Self::Lb => "EndpointSpec",
             Self::Update => "UpdateConfig",
@@ -118,6 +123,7 @@ impl Section {
             Self::Lb => "deploy.",
             Self::Update => "deploy.update_config.",
             Self::Rollback => "deploy.rollback_config.",
+            Self::Primary => "x-primary.",
         }
     }
 
@@ -133,7 +139,7 @@ impl Section {
         match self {
             Self::Container => Topic::Container,
             Self::Engine => Topic::Engine,
-            Self::Health | Self::Check => Topic::Health,
+            Self::Health | Self::Check | Self::Primary => Topic::Health,
             Self::Restart => Topic::Restarts,
             Self::Triggers => Topic::Schedules,
             Self::Lb => Topic::Network,

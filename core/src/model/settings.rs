@@ -27,6 +27,6 @@ pub use table::{
     GROUPS, HealthTiming, LbConfig, LbPolicy, Promotion, ReleaseConfig, RestartCondition,
     RestartPolicy, Strategy, UnhealthyAction, UpdateConfig, UpdateOrder, UpdateStrategy,
 };
-pub use table::{Concurrency, MissedFires, Triggers};
+pub use table::{Concurrency, MissedFires, PrimaryCheck, Triggers};
 pub(super) use table::{DRAIN_TIMEOUT, STOP_GRACE_PERIOD};
 pub use value::{Kind, Value, Word, Words};

@@ -10,8 +10,9 @@ use super::container::TaskSpec;
 use super::id::{NodeId, ServiceId, TaskId};
 use super::network::TaskNetwork;
 use super::ports::{PortMode, PortSpec, Protocol};
+use super::primary::PrimaryClaim;
 use super::reach::{Probed, Reach};
-use super::settings::RestartCondition;
+use super::settings::{PrimaryCheck, RestartCondition};
 use super::shared::Shared;
 use super::time::{Timestamp, Version};
 
@@ -77,6 +78,9 @@ pub struct Task {
     /// assignments: see [`local_start`](crate::local_start).
     #[serde(skip)]
     pub may_start_alone: Option<bool>,
+    /// The present primary check of its service. It is set only in assignments.
+    #[serde(skip)]
+    pub primary_check: Option<Box<PrimaryCheck>>,
     /// Whether an equal task on another node will replace it. It continues until the replacement runs.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub moving: bool,
@@ -347,6 +351,9 @@ pub struct ContainerStatus {
     pub address: Option<IpAddr>,
     /// Whether it runs but fails its checks, and therefore gets no connections.
     pub ejected: bool,
+    /// The latest result of its primary check; `None` before the first one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub primary_claim: Option<PrimaryClaim>,
     /// TCP ports on which its programs listen for other containers, sorted. [`ContainerStatus::ALL_PORTS`] stands for
     /// all, if the ports cannot be listed.
     #[serde(skip_serializing_if = "Vec::is_empty")]

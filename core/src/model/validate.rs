@@ -103,6 +103,7 @@ impl ServiceSpec {
         self.validate_engine_network()?;
         self.validate_backup_marks()?;
         self.validate_one_offs()?;
+        self.validate_primary()?;
         self.validate_release()?;
         for container in &self.task.containers {
             if let Some(check) = &container.check {

@@ -41,8 +41,8 @@ use crate::schema::{self, Asked, Feature};
 use crate::state::State;
 use crate::{
     certificates, deployment, diagnosis, drain, files, handover, hosts, images, leader, liveness,
-    networks, notices, operations, orchestrator, rebalance, rejoin, release, scheduler, selftest,
-    triggers,
+    networks, notices, operations, orchestrator, primary, rebalance, rejoin, release, scheduler,
+    selftest, triggers,
 };
 
 pub use deadline::next_deadline;
@@ -214,6 +214,8 @@ impl Settled {
 /// The decisions that depend on nothing but the state and the time.
 fn by_state(state: &State, now: Timestamp, seed: u64) -> Vec<Decision> {
     let mut all = orchestrator::reconcile(state, now, seed);
+    // Before the scheduler, so that an empty volume is marked when it gets its node.
+    add(&mut all, primary::advance(state, now));
     // Before the scheduler, so that the first tasks get addresses.
     add(&mut all, networks::ensure_default(state, seed));
     add(&mut all, scheduler::schedule(state, now, seed));

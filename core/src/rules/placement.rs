@@ -43,7 +43,9 @@ impl fmt::Display for Obstacle {
 
 /// Checks whether a node can hold a task that was just placed on it.
 pub(crate) fn check(state: &State, node: &Node, task: &Task) -> Result<(), Obstacle> {
-    takes(node, task)?;
+    if !(node.is_ready() && is_exempt_from_drain(state, node, task)) {
+        takes(node, task)?;
+    }
     if state.is_format_1() && !format_1::suits(node, task) {
         return Err(Obstacle::NotAvailable);
     }
@@ -52,6 +54,17 @@ pub(crate) fn check(state: &State, node: &Node, task: &Task) -> Result<(), Obsta
     }
     let load = state.load(&node.id);
     fits(node, &load, load.of_service(&task.service), task)
+}
+
+/// Whether a task may run on a drained node, because it was the primary there and no other member took over.
+pub(crate) fn is_exempt_from_drain(state: &State, node: &Node, task: &Task) -> bool {
+    let exemption = || {
+        state
+            .service(&task.service)?
+            .primary
+            .drain_exemption(task.slot)
+    };
+    node.spec.availability == Availability::Drain && exemption() == Some(&node.id)
 }
 
 /// Checks what does not depend on the node's other tasks.

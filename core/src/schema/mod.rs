@@ -71,6 +71,11 @@ pub enum Asked<'a> {
 /// also adds an entry here, whether users ask for it or nodes report it. A row of the table of settings needs none.
 pub const FEATURES: &[Feature] = &[
     Feature {
+        name: "the roles of tasks",
+        schema: 5,
+        is_used: |asked| matches!(asked, Asked::Command(Command::NotePrimary(_))),
+    },
+    Feature {
         name: "the MTU of a network",
         schema: 2,
         is_used: |asked| matches!(asked, Asked::Network(spec) if spec.mtu.is_some()),

@@ -8,7 +8,7 @@ use std::borrow::Cow;
 use std::collections::BTreeSet;
 
 use crate::local_start;
-use crate::model::{Condition, HealthCheck, HealthTest, Task};
+use crate::model::{Condition, HealthCheck, HealthTest, PrimaryCheck, Task};
 use crate::state::State;
 
 /// The tasks, in which containers that are meant to end have only a health check that their service sets. Each one
@@ -38,6 +38,9 @@ pub fn for_node<'a>(
         if let Some(may) = local_start::may_start_alone(state, task) {
             sent.to_mut().may_start_alone = Some(may);
         }
+        if let Some(check) = primary_check(state, task) {
+            sent.to_mut().primary_check = Some(Box::new(check.clone()));
+        }
         for (index, container) in task.spec.containers.iter().enumerate() {
             let sidecar = container.sidecar.as_ref();
             let name = sidecar.map_or(task.service_name.as_str(), |it| &it.name);
@@ -52,6 +55,13 @@ pub fn for_node<'a>(
         sent
     };
     tasks.into_iter().map(adapt).collect()
+}
+
+/// The [`Task::primary_check`] that its node gets.
+#[must_use]
+pub fn primary_check<'a>(state: &'a State, task: &Task) -> Option<&'a PrimaryCheck> {
+    let spec = &state.service(&task.service)?.spec;
+    spec.has_primary().then_some(&spec.primary)
 }
 
 #[cfg(test)]

@@ -8,5 +8,6 @@ pub mod guard_delivery;
 pub mod guards;
 pub(crate) mod handover;
 pub mod networks;
+pub mod primary;
 pub mod private_ports;
 pub mod redirects;

@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use swarmlet_core::model::{
-    ContainerSpec, Delivered, Draining, FileId, NodeId, RestartHistory, Task, TaskId, TaskState,
+    ContainerSpec, Delivered, Draining, FileId, NodeId, PrimaryCheck, RestartHistory, Task, TaskId,
+    TaskState,
 };
 use swarmlet_core::state::State;
 use swarmlet_core::{assignment, local_start};
@@ -30,6 +31,7 @@ struct Key {
     draining: Option<Draining>,
     volume_identities: BTreeMap<String, String>,
     may_start_alone: Option<bool>,
+    primary_check: Option<PrimaryCheck>,
 }
 
 impl Key {
@@ -40,6 +42,7 @@ impl Key {
             draining: task.draining,
             volume_identities: task.volume_identities.clone(),
             may_start_alone: local_start::may_start_alone(state, task),
+            primary_check: assignment::primary_check(state, task).cloned(),
         }
     }
 }

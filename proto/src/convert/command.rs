@@ -278,6 +278,7 @@ impl From<&Command> for v1::Command {
                 reason: reason.clone(),
             }),
             Command::StepJob(step) => Kind::StepJob(step.into()),
+            Command::NotePrimary(note) => Kind::NotePrimary((&**note).into()),
             Command::NoteFailedRequests { id, found } => {
                 Kind::NoteFailedRequests(v1::NoteFailedRequests {
                     id: id.to_string(),
@@ -509,6 +510,7 @@ impl TryFrom<Kind> for Command {
                 reason: m.reason,
             },
             Kind::StepJob(m) => Self::StepJob(m.try_into()?),
+            Kind::NotePrimary(m) => Self::NotePrimary(Box::new(m.try_into()?)),
             Kind::NoteFailedRequests(m) => Self::NoteFailedRequests {
                 id: id("id", &m.id, ServiceId::parse)?,
                 found: Box::new(required("found", m.found)?),

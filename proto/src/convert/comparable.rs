@@ -99,6 +99,11 @@ const LATER: &[(u32, &Path)] = &[
     (5, &[4, 591]),
     (5, &[4, 592]),
     (5, &[5, 12, 5, 590]),
+    // services.primary, `primary` of `spec` and `previous_spec`, and tasks.status.container.primary_claim
+    (5, &[4, 600]),
+    (5, &[4, 5, 600]),
+    (5, &[4, 8, 600]),
+    (5, &[5, 12, 5, 600]),
     // services.failed_requests
     (4, &[4, 520]),
     // services.failed_requests.outage.totals.waits

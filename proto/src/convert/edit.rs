@@ -55,6 +55,7 @@ record!(ServiceSettings {
     reservations,
     restart,
     triggers,
+    primary,
     max_replicas,
     strategy,
     log_driver,

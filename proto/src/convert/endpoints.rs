@@ -74,6 +74,7 @@ impl From<&Listener> for v1::Listener {
             outlier_detection: listener.outlier_detection,
             expects_endpoint: listener.expects_endpoint,
             opens_on_request: listener.opens_on_request,
+            follows_primary: listener.follows_primary,
             endpoints: messages(&listener.endpoints),
             ..options
         }
@@ -99,6 +100,7 @@ impl TryFrom<v1::Listener> for Listener {
             outlier_detection: message.outlier_detection,
             expects_endpoint: message.expects_endpoint,
             opens_on_request: message.opens_on_request,
+            follows_primary: message.follows_primary,
             endpoints: list("endpoints", message.endpoints)?,
         })
     }

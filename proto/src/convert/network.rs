@@ -89,6 +89,7 @@ record!(NetworkService {
     prefer_local,
     outlier_detection,
     expects_endpoint,
+    primary,
     tasks
 });
 record!(NetworkTask {

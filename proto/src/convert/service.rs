@@ -46,7 +46,7 @@ impl Field<v1::FormerPorts> for Vec<PortSpec> {
 record!(Service {
     id, version, spec, spec_version, removing, previous_spec, update_status, rebalance, addresses, waiting,
     runs, scaling, gate, former_ports, prefers_start_first, failed_requests, is_retained, restored_volumes,
-    stack_rollback_version;
+    stack_rollback_version, primary;
     created_at = created_at_ms, updated_at = updated_at_ms
 });
 record!(RestoredVolume { name, earlier_images; at = at_ms });
@@ -71,6 +71,7 @@ record!(ServiceSpec {
     mode,
     autoscale,
     triggers,
+    primary,
     task,
     ports,
     lb,

@@ -64,6 +64,13 @@ record!(CheckTiming {;
 });
 settings!(CheckTiming);
 
+record!(PrimaryCheck {;
+    http = http,
+    port = port,
+    command = command
+});
+settings!(PrimaryCheck);
+
 record!(RestartPolicy {;
     condition = condition,
     delay = delay_ns,
@@ -139,6 +146,24 @@ pub(super) const LATER: &[(u32, &[u32])] = &[
     (2, &[900, 12, 8, 1, 30, 3, 6]), // CheckTiming.host
     (2, &[900, 16, 8, 1, 30, 3, 6]), // CheckTiming.host
     (2, &[901, 3, 5, 2, 8, 1, 30, 3, 6]), // CheckTiming.host
+    (5, &[4, 5, 600, 1]), // PrimaryCheck.http
+    (5, &[4, 8, 600, 1]), // PrimaryCheck.http
+    (5, &[5, 600, 1]), // PrimaryCheck.http
+    (5, &[900, 12, 600, 1]), // PrimaryCheck.http
+    (5, &[900, 16, 600, 1]), // PrimaryCheck.http
+    (5, &[901, 3, 5, 2, 600, 1]), // PrimaryCheck.http
+    (5, &[4, 5, 600, 2]), // PrimaryCheck.port
+    (5, &[4, 8, 600, 2]), // PrimaryCheck.port
+    (5, &[5, 600, 2]), // PrimaryCheck.port
+    (5, &[900, 12, 600, 2]), // PrimaryCheck.port
+    (5, &[900, 16, 600, 2]), // PrimaryCheck.port
+    (5, &[901, 3, 5, 2, 600, 2]), // PrimaryCheck.port
+    (5, &[4, 5, 600, 3]), // PrimaryCheck.command
+    (5, &[4, 8, 600, 3]), // PrimaryCheck.command
+    (5, &[5, 600, 3]), // PrimaryCheck.command
+    (5, &[900, 12, 600, 3]), // PrimaryCheck.command
+    (5, &[900, 16, 600, 3]), // PrimaryCheck.command
+    (5, &[901, 3, 5, 2, 600, 3]), // PrimaryCheck.command
     (2, &[4, 5, 340, 1]), // Triggers.schedule
     (2, &[4, 8, 340, 1]), // Triggers.schedule
     (2, &[900, 12, 340, 1]), // Triggers.schedule

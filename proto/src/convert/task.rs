@@ -62,6 +62,7 @@ pub fn without_spec(task: &Task) -> v1::Task {
         volume_identities: task.volume_identities.clone(),
         interruption: task.interruption.clone(),
         may_start_alone: task.may_start_alone,
+        primary_check: task.primary_check.as_deref().map(Into::into),
         home_node_id: task.home.as_ref().map(ToString::to_string),
         networks: task.networks.encode(),
     }
@@ -100,6 +101,7 @@ pub fn with_spec(message: v1::Task, spec: Shared<TaskSpec>) -> Result<Task, Malf
         volume_identities: message.volume_identities,
         interruption: message.interruption,
         may_start_alone: message.may_start_alone,
+        primary_check: optional("primary_check", message.primary_check)?.map(Box::new),
         networks: Field::decode("networks", message.networks)?,
     })
 }
@@ -111,6 +113,7 @@ record!(ContainerStatus {
     exit_code,
     address,
     ejected,
+    primary_claim,
     listening,
     unbound,
     image_volumes,

@@ -479,6 +479,15 @@ pub struct CheckTiming {
     #[prost(string, optional, tag = "6")]
     pub host: ::core::option::Option<::prost::alloc::string::String>,
 }
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PrimaryCheck {
+    #[prost(string, optional, tag = "1")]
+    pub http: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(uint32, optional, tag = "2")]
+    pub port: ::core::option::Option<u32>,
+    #[prost(string, optional, tag = "3")]
+    pub command: ::core::option::Option<::prost::alloc::string::String>,
+}
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RestartPolicy {
     #[prost(enumeration = "RestartCondition", optional, tag = "1")]
@@ -2999,6 +3008,8 @@ pub struct Service {
     pub restored_volumes: ::prost::alloc::vec::Vec<RestoredVolume>,
     #[prost(uint64, optional, tag = "592")]
     pub stack_rollback_version: ::core::option::Option<u64>,
+    #[prost(message, optional, tag = "600")]
+    pub primary: ::core::option::Option<PrimaryStatus>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RestoredVolume {
@@ -3103,6 +3114,8 @@ pub struct ServiceSpec {
     >,
     #[prost(message, optional, tag = "340")]
     pub triggers: ::core::option::Option<Triggers>,
+    #[prost(message, optional, tag = "600")]
+    pub primary: ::core::option::Option<PrimaryCheck>,
     #[prost(message, optional, tag = "8")]
     pub task: ::core::option::Option<TaskSpec>,
     #[prost(message, repeated, tag = "9")]
@@ -3513,6 +3526,9 @@ pub struct Task {
     /// Only in assignments and on the disks of agents, never in the state.
     #[prost(bool, optional, tag = "630")]
     pub may_start_alone: ::core::option::Option<bool>,
+    /// Only in assignments.
+    #[prost(message, optional, tag = "600")]
+    pub primary_check: ::core::option::Option<PrimaryCheck>,
     #[prost(message, repeated, tag = "400")]
     pub networks: ::prost::alloc::vec::Vec<TaskNetwork>,
 }
@@ -3560,6 +3576,8 @@ pub struct ContainerStatus {
     /// When the node last noticed that a process was killed for lack of memory.
     #[prost(uint64, optional, tag = "7")]
     pub memory_kill_ms: ::core::option::Option<u64>,
+    #[prost(enumeration = "PrimaryClaim", optional, tag = "600")]
+    pub primary_claim: ::core::option::Option<i32>,
     #[prost(uint32, tag = "590")]
     pub restarts: u32,
     /// The other containers of its task that have started.
@@ -4008,6 +4026,46 @@ pub struct NetworkService {
     pub stack: ::prost::alloc::string::String,
     #[prost(bool, tag = "60")]
     pub outlier_detection: bool,
+    #[prost(message, optional, tag = "600")]
+    pub primary: ::core::option::Option<PrimaryRoute>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PrimaryRoute {
+    /// Absent: there is no primary.
+    #[prost(string, optional, tag = "1")]
+    pub task_id: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(bool, tag = "2")]
+    pub is_serving: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PrimaryStatus {
+    #[prost(uint64, tag = "1")]
+    pub version: u64,
+    #[prost(string, optional, tag = "2")]
+    pub task_id: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(uint32, tag = "3")]
+    pub slot: u32,
+    #[prost(uint64, optional, tag = "4")]
+    pub since_ms: ::core::option::Option<u64>,
+    #[prost(uint64, optional, tag = "5")]
+    pub failover_at_ms: ::core::option::Option<u64>,
+    #[prost(uint64, optional, tag = "6")]
+    pub vacant_since_ms: ::core::option::Option<u64>,
+    #[prost(uint64, optional, tag = "7")]
+    pub contested_since_ms: ::core::option::Option<u64>,
+    #[prost(message, optional, tag = "8")]
+    pub switchover: ::core::option::Option<Switchover>,
+    #[prost(string, repeated, tag = "9")]
+    pub empty_volumes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Switchover {
+    #[prost(uint64, tag = "1")]
+    pub since_ms: u64,
+    #[prost(bool, tag = "2")]
+    pub has_failed: bool,
+    #[prost(string, optional, tag = "3")]
+    pub drained_node_id: ::core::option::Option<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct NetworkTask {
@@ -4107,6 +4165,8 @@ pub struct Listener {
     /// Whether no task keeps the port open, so that a refusal says nothing about a task.
     #[prost(bool, tag = "470")]
     pub opens_on_request: bool,
+    #[prost(bool, tag = "600")]
+    pub follows_primary: bool,
     #[prost(bool, tag = "60")]
     pub outlier_detection: bool,
 }
@@ -4889,6 +4949,38 @@ impl FileKind {
             "FILE_KIND_UNSPECIFIED" => Some(Self::Unspecified),
             "FILE_KIND_SECRET" => Some(Self::Secret),
             "FILE_KIND_CONFIG" => Some(Self::Config),
+            _ => None,
+        }
+    }
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum PrimaryClaim {
+    Unspecified = 0,
+    Passes = 1,
+    Fails = 2,
+    Unanswered = 3,
+}
+impl PrimaryClaim {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "PRIMARY_CLAIM_UNSPECIFIED",
+            Self::Passes => "PRIMARY_CLAIM_PASSES",
+            Self::Fails => "PRIMARY_CLAIM_FAILS",
+            Self::Unanswered => "PRIMARY_CLAIM_UNANSWERED",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "PRIMARY_CLAIM_UNSPECIFIED" => Some(Self::Unspecified),
+            "PRIMARY_CLAIM_PASSES" => Some(Self::Passes),
+            "PRIMARY_CLAIM_FAILS" => Some(Self::Fails),
+            "PRIMARY_CLAIM_UNANSWERED" => Some(Self::Unanswered),
             _ => None,
         }
     }
@@ -12485,7 +12577,7 @@ pub struct Proposal {
 pub struct Command {
     #[prost(
         oneof = "command::Kind",
-        tags = "1, 2, 3, 160, 4, 620, 120, 230, 150, 460, 485, 151, 152, 459, 10, 11, 12, 13, 14, 15, 16, 40, 800, 801, 802, 400, 401, 450, 451, 452, 453, 500, 140, 141, 100, 101, 102, 700, 701, 20, 21, 22, 23, 590, 24, 25, 26, 440, 441, 340, 380, 520, 803, 900, 901, 902, 903, 904, 30, 31, 32, 33, 34, 35, 36, 60, 61, 62, 63"
+        tags = "1, 2, 3, 160, 4, 620, 120, 230, 150, 460, 485, 151, 152, 459, 10, 11, 12, 13, 14, 15, 16, 40, 800, 801, 802, 400, 401, 450, 451, 452, 453, 500, 140, 141, 100, 101, 102, 700, 701, 20, 21, 22, 23, 590, 24, 25, 26, 600, 440, 441, 340, 380, 520, 803, 900, 901, 902, 903, 904, 30, 31, 32, 33, 34, 35, 36, 60, 61, 62, 63"
     )]
     pub kind: ::core::option::Option<command::Kind>,
 }
@@ -12588,6 +12680,8 @@ pub mod command {
         SetUpdateStatus(super::SetUpdateStatus),
         #[prost(message, tag = "26")]
         EndWait(super::EndWait),
+        #[prost(message, tag = "600")]
+        NotePrimary(super::PrimaryNote),
         #[prost(message, tag = "440")]
         OpenGate(super::OpenGate),
         #[prost(message, tag = "441")]
@@ -13061,6 +13155,15 @@ pub struct MoveTask {
 pub struct KeepTask {
     #[prost(string, tag = "1")]
     pub id: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PrimaryNote {
+    #[prost(string, tag = "1")]
+    pub service_id: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "2")]
+    pub status: ::core::option::Option<PrimaryStatus>,
+    #[prost(string, repeated, tag = "3")]
+    pub lost_volumes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ShowBackupKeyRequest {
@@ -14430,6 +14533,8 @@ pub struct ServiceSettings {
     pub restart: ::core::option::Option<RestartPolicy>,
     #[prost(message, optional, tag = "340")]
     pub triggers: ::core::option::Option<Triggers>,
+    #[prost(message, optional, tag = "600")]
+    pub primary: ::core::option::Option<PrimaryCheck>,
     #[prost(uint32, optional, tag = "10")]
     pub max_replicas: ::core::option::Option<u32>,
     #[prost(enumeration = "Strategy", optional, tag = "11")]

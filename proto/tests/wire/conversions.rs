@@ -66,6 +66,7 @@ const fn variants() -> usize {
             | Command::RollbackService { .. }
             | Command::SetUpdateStatus { .. }
             | Command::EndWait { .. }
+            | Command::NotePrimary(_)
             | Command::OpenGate { .. }
             | Command::HandOver { .. }
             | Command::StepJob(_)

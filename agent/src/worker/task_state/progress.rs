@@ -167,6 +167,7 @@ impl Entry {
             exit_code: exit_code(&container),
             address: container.address,
             ejected,
+            primary_claim: None,
             listening,
             unbound,
             image_volumes: container.image_volumes.clone(),

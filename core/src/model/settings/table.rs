@@ -10,6 +10,7 @@ use super::macros::{settings, words};
 use super::ratio::FailureRatio;
 use super::row::Docker::{Always, Filled, Given};
 use super::row::{Row, Topic};
+use crate::model::check::is_path;
 use crate::model::time::nanoseconds;
 
 /// Docker's default.
@@ -24,6 +25,11 @@ const MAX_DOMAIN: usize = 64;
 
 fn is_role(text: &str) -> bool {
     crate::model::RoleArn::parse(text).is_some()
+}
+
+/// A blank command would pass in every task.
+fn is_command(text: &str) -> bool {
+    !text.trim().is_empty() && !text.contains('\0')
 }
 
 fn is_domain(text: &str) -> bool {
@@ -197,6 +203,27 @@ settings! {
             flag: "check-host", value_name: "NAME", schema: 2,
             only: Some((is_authority, "NAME or NAME:PORT, such as shop.example.com")),
             help: "Host header of the --check-http request; an empty value selects the default",
+        }
+    }
+
+    /// The check that only the primary of a replicated database passes. It belongs to the service, so a change replaces
+    /// no task.
+    pub struct PrimaryCheck {
+        #[serde(rename = "HTTP")]
+        1 => http: String {
+            flag: "primary-http", value_name: "PATH", compose: "http", schema: 5,
+            only: Some((is_path, "a path, such as /primary")),
+            help: "Send all traffic to the task that answers this path with 2xx; an empty value removes the check",
+        }
+        2 => port: u32 {
+            flag: "primary-port", value_name: "PORT", compose: "port", schema: 5,
+            help: "Container port of --primary-http; it need not be published",
+        }
+        3 => command: String {
+            flag: "primary-command", value_name: "COMMAND", compose: "command", schema: 5,
+            only: Some((is_command, "a shell command")),
+            help: "Send all traffic to the task in which this shell command exits with 0; an empty value removes the \
+                   check",
         }
     }
 

@@ -73,6 +73,7 @@ pub fn between(old: &ServiceSpec, new: &ServiceSpec) -> Vec<Difference> {
         one_off: _,
         // In the table of settings.
         triggers: _,
+        primary: _,
         lb: _,
         update: _,
         release: _,

@@ -21,8 +21,9 @@ use crate::model::settings::Group;
 use crate::model::{
     Attachment, Autoscale, Check, CheckTiming, Constraint, ContainerSettings, ContainerSpec,
     FileKind, FileReference, HealthCheck, HealthTest, HealthTiming, InvalidSpec, LbConfig,
-    LogDriver, Mount, Platform, PortSpec, Preference, RegistryAuth, ReleaseConfig, Resources,
-    RestartPolicy, Section, ServiceMode, ServiceSpec, Strategy, TaskSpec, Triggers, UpdateConfig,
+    LogDriver, Mount, Platform, PortSpec, Preference, PrimaryCheck, RegistryAuth, ReleaseConfig,
+    Resources, RestartPolicy, Section, ServiceMode, ServiceSpec, Strategy, TaskSpec, Triggers,
+    UpdateConfig,
 };
 
 pub use autoscale::keep_autoscaling;
@@ -103,6 +104,8 @@ pub struct ServiceSettings {
     pub autoscale_cpu: Option<u32>,
     pub no_autoscale: bool,
     pub triggers: Triggers,
+    /// The check that finds the primary.
+    pub primary: PrimaryCheck,
     pub limits: ResourceSettings,
     pub reservations: ResourceSettings,
     pub restart: RestartPolicy,
@@ -226,6 +229,7 @@ impl ServiceEdit {
         autoscale::edit(&mut spec.autoscale, set)?;
         triggers::edit(spec, self)?;
         spec.lb.set(&set.lb);
+        spec.primary.edit(&set.primary);
         set_update(&mut spec.update, &set.update);
         set_release(&mut spec.release, &set.release);
         set_update(&mut spec.rollback, &set.rollback);
@@ -245,6 +249,7 @@ impl ServiceEdit {
             Section::Update => &mut self.set.update,
             Section::Release => &mut self.set.release,
             Section::Rollback => &mut self.set.rollback,
+            Section::Primary => &mut self.set.primary,
         }
     }
 

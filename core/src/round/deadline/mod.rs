@@ -3,7 +3,7 @@
 use crate::model::Timestamp;
 use crate::orchestrator::updater;
 use crate::state::State;
-use crate::{drain, liveness, notices, one_off, operations};
+use crate::{drain, liveness, notices, one_off, operations, primary};
 
 /// The next moment after `now` at which a decision may change only because time passes: the end of a back-off, of
 /// a drain, of a notice, of the wait for an unknown node, or of an update step.
@@ -23,6 +23,7 @@ pub fn next_deadline(state: &State, now: Timestamp) -> Option<Timestamp> {
         .chain(notices::deadlines(state))
         .chain(one_off::deadlines(state))
         .chain(operations::deadlines(state))
+        .chain(primary::deadlines(state))
         .chain(updater::deadlines(state))
         .filter(|&deadline| deadline > now)
         .min()

@@ -4,6 +4,7 @@ use std::fmt;
 
 use super::filter::meets_constraints;
 use crate::model::{Availability, Node, NodeState, NoticeKind, Operation, Task, TaskState};
+use crate::rules::placement::is_exempt_from_drain;
 use crate::rules::volume::may_run_on;
 use crate::rules::work::is_work;
 use crate::state::State;
@@ -57,7 +58,10 @@ pub(crate) fn displacement<'a>(state: &'a State, task: &Task) -> Option<Displace
         None
     } else if let Some(operation) = state.hold_of(task) {
         Some(Displacement::Held(operation))
-    } else if node.spec.availability == Availability::Drain && !may_finish(state, node, task) {
+    } else if node.spec.availability == Availability::Drain
+        && !may_finish(state, node, task)
+        && !is_exempt_from_drain(state, node, task)
+    {
         Some(Displacement::Drained(name))
     } else if !meets_constraints(node, &task.spec) {
         Some(Displacement::Constraint(name))

@@ -128,6 +128,9 @@ pub(super) fn staying(state: &State, node: &Node, task: &Task) -> Result<(), Ref
     if task.home.is_none() && state.cluster().is_some_and(|it| it.is_spare(&node.id)) {
         return Err(Refusal::NotAvailable);
     }
+    if node.is_ready() && placement::is_exempt_from_drain(state, node, task) {
+        return by_nature(node, &task.spec);
+    }
     lasting(node, task)
 }
 

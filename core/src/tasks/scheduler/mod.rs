@@ -219,7 +219,8 @@ fn place<'a>(
     let Some(&first) = tasks.first() else {
         return 0;
     };
-    if let Some(reason) = relocation::held(state, first) {
+    let held = relocation::held(state, first);
+    if let Some(reason) = held.or_else(|| crate::primary::reason_not_to_place(state, first)) {
         let waits = |task: &&Task| wait(task, reason.clone(), Effect::HeldBack);
         decisions.extend(tasks.iter().filter_map(waits));
         return tasks.len();

@@ -9,6 +9,7 @@ use crate::model::{
     Cidr, Forward, LbPolicy, NAMESPACE_LABEL, Network, NetworkId, NodeId, NodeState, Service,
     ServiceId, Task, TaskId, TaskState,
 };
+use crate::primary::{self, PrimaryRoute};
 use crate::removal_order;
 use crate::state::State;
 
@@ -59,6 +60,8 @@ pub struct NetworkService {
     pub outlier_detection: bool,
     /// As [`Listener::expects_endpoint`](super::Listener). `None` in tables of earlier releases.
     pub expects_endpoint: Option<bool>,
+    /// If present, it decides where the address leads, and the states of the tasks count only for their names.
+    pub primary: Option<PrimaryRoute>,
     /// Its tasks in this network. A task is listed as soon as it has a node, so that every node knows the owner of its
     /// address.
     pub tasks: Vec<NetworkTask>,
@@ -152,6 +155,11 @@ fn in_network(state: &State, network: &Network, service: &Service) -> Option<Net
     let mut addresses = service.addresses.iter();
     let address = addresses.find(|own| own.network == network.id);
     let is_served = tasks.iter().any(|one| one.state == NetworkTaskState::Ready);
+    let primary = primary::route(state, service);
+    let expects_endpoint = match primary {
+        Some(_) => successor::is_primary_expected(state, service),
+        None => is_served || successor::is_expected(state, service),
+    };
     Some(NetworkService {
         id: service.id.clone(),
         name: service.spec.name.clone(),
@@ -160,8 +168,9 @@ fn in_network(state: &State, network: &Network, service: &Service) -> Option<Net
         address: address.map(|own| own.address),
         policy: service.spec.lb.policy(),
         prefer_local: service.spec.lb.prefer_local(),
-        outlier_detection: service.spec.lb.outlier_detection(),
-        expects_endpoint: Some(is_served || successor::is_expected(state, service)),
+        outlier_detection: service.spec.lb.outlier_detection() && primary.is_none(),
+        expects_endpoint: Some(expects_endpoint),
+        primary,
         tasks,
     })
 }

@@ -16,6 +16,7 @@
 //!    the table and the task's connections have ended, or after the deadlines.
 //! 5. The table says whether clients that find no task wait for one: see `successor`.
 //! 6. Reports of open ports only choose among tasks, and close no port: see `on_request`.
+//! 7. A service with a primary check has at most one endpoint: see `core::primary`.
 
 mod containers;
 mod https;
@@ -34,6 +35,7 @@ use crate::model::{
     LbPolicy, Node, NodeId, NodeState, PortMode, PortOptions, PortSpec, Protocol, ProxyProtocol,
     Service, ServiceId, Task, TaskId, TaskPort, TaskState, Version,
 };
+use crate::primary::{self, PrimaryRoute};
 use crate::state::State;
 
 pub use containers::{NetworkService, NetworkTable, NetworkTask, NetworkTaskState, Relay};
@@ -110,6 +112,8 @@ pub struct Listener {
     pub expects_endpoint: bool,
     /// Whether no task keeps the port open, so that a refusal says nothing about a task.
     pub opens_on_request: bool,
+    /// Whether it has at most one endpoint, and the connections of every other task are reset.
+    pub follows_primary: bool,
     /// How the balancer treats the port's clients.
     pub options: PortOptions,
     /// The tasks behind it, sorted by task.
@@ -225,7 +229,7 @@ fn listener(state: &State, service: &Service, port: &PortSpec) -> Listener {
     let is_served = endpoints
         .iter()
         .any(|one| one.state == EndpointState::Ready);
-    Listener {
+    let mut listener = Listener {
         listen: ListenAddress {
             port: port.published,
             protocol: port.protocol,
@@ -245,8 +249,31 @@ fn listener(state: &State, service: &Service, port: &PortSpec) -> Listener {
         },
         opens_on_request: usage != Usage::KeptOpen,
         options: port.options.clone(),
+        follows_primary: false,
         endpoints,
+    };
+    if let Some(route) = primary::route(state, service) {
+        listener.follows_primary = true;
+        listener.outlier_detection = false;
+        listener.opens_on_request = false;
+        listener.expects_endpoint = successor::is_primary_expected(state, service);
+        listener.endpoints = Vec::from_iter(primary_endpoint(state, &route, port));
     }
+    listener
+}
+
+/// The primary gets connections even if it is unhealthy, because its health may depend on its standbys.
+fn primary_endpoint(state: &State, route: &PrimaryRoute, port: &PortSpec) -> Option<Endpoint> {
+    let task = state.task(route.task()?)?;
+    let node = state.node(task.node.as_ref()?)?;
+    let is_open = task.has_opened(port.protocol, port_of(task, port).target);
+    Some(Endpoint {
+        state: match route {
+            PrimaryRoute::Serving(_) if is_open => EndpointState::Ready,
+            _ => EndpointState::Draining,
+        },
+        ..endpoint(node, task, port, Usage::KeptOpen, task.spec_version.0)?
+    })
 }
 
 fn endpoint(

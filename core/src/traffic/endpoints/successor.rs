@@ -5,6 +5,7 @@
 //! | has a task that serves; it may have ended without the managers knowing yet | wait |
 //! | is updated, or its task is restarted or moved | wait |
 //! | waits for a move or a restore of its volume to a node that can run it | wait |
+//! | has a primary check, and has had a primary or runs a task | wait |
 //! | starts for the first time | are refused: a wrong port must not look like a slow service |
 //! | has no replicas, is removed, or does not restart its task | are refused |
 //! | keeps failing, fails its checks, or fits on no node | are refused |
@@ -51,6 +52,12 @@ pub(super) fn is_expected(state: &State, service: &Service) -> bool {
     others.any(|task| will_serve(state, service, task))
         // One stands for all, because each check visits all nodes.
         || members().find(is_unplaced).is_some_and(gets_a_node)
+}
+
+/// Whether a service with a primary check has a primary, or members that may choose one.
+pub(super) fn is_primary_expected(state: &State, service: &Service) -> bool {
+    let mut members = state.tasks_of(&service.id).filter(|task| task.is_member());
+    members.any(|task| task.has_started() || service.primary.task.is_some())
 }
 
 /// Whether a member of a slot, or the task that the orchestrator creates in its place, is about to serve.

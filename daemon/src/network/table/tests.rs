@@ -62,6 +62,7 @@ fn networks(tasks: Vec<NetworkTask>, own: Vec<(TaskId, OwnTask)>) -> NodeNetwork
         prefer_local: true,
         outlier_detection: false,
         expects_endpoint: None,
+        primary: None,
         tasks,
     };
     let relay = |number, address: &str| endpoints::Relay {

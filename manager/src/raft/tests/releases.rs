@@ -28,7 +28,8 @@ const NOT_RECORDED: &[&str] = &[
     // These need managers of two versions.
     "RaiseSchema",
     "RetireFile",
-    // No release has it yet.
+    // No release has these yet.
+    "NotePrimary",
     "RemoveAndRetainService",
     // These need EC2.
     "ScaleHosts",

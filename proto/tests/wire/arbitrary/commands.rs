@@ -161,6 +161,9 @@ fn node_commands() -> Vec<BoxedStrategy<Command>> {
         text()
             .prop_map(|name| Command::RemoveVolume { name })
             .boxed(),
+        primary::note()
+            .prop_map(|note| Command::NotePrimary(Box::new(note)))
+            .boxed(),
         (service_id(), release::failed_requests())
             .prop_map(|(id, found)| Command::NoteFailedRequests {
                 id,

@@ -13,6 +13,7 @@ mod network;
 mod node;
 pub(crate) mod notifier;
 mod operation;
+mod primary;
 mod release;
 mod restoration;
 mod spec;
@@ -159,6 +160,7 @@ fn service() -> impl Strategy<Value = Service> {
                 option::of(deployment::gate()),
                 option::of(vec(port_spec(), 0..2)),
                 release::failed_requests(),
+                primary::status(),
             )
                 .boxed(),
         ),
@@ -178,7 +180,7 @@ fn service() -> impl Strategy<Value = Service> {
                     (scaling, runs),
                     addresses,
                     [waiting, removing, prefers_start_first],
-                    (gate, former_ports, failed_requests),
+                    (gate, former_ports, failed_requests, primary),
                 ),
             )| Service {
                 id,
@@ -203,6 +205,7 @@ fn service() -> impl Strategy<Value = Service> {
                 })),
                 stack_rollback_version: prefers_start_first.then_some(spec_version),
                 failed_requests,
+                primary,
                 scaling,
                 runs,
                 removing,
@@ -261,6 +264,7 @@ fn task_status() -> impl Strategy<Value = TaskStatus> {
                     probed,
                     memory_kill,
                     restarts: pid % 3,
+                    primary_claim: primary::CLAIMS.get(pid as usize % 4).copied(),
                 }
             },
         );
@@ -337,6 +341,7 @@ pub(crate) fn task() -> impl Strategy<Value = Task> {
         Task {
             interruption: (slot > 1).then(|| slot.to_string()),
             may_start_alone: None,
+            primary_check: None,
             volume_identities: [(service_name.clone(), slot.to_string())].into(),
             id,
             version,
@@ -534,6 +539,7 @@ pub(crate) fn table() -> impl Strategy<Value = Table> {
             prefer_local: lb.1[0],
             expects_endpoint: lb.1[1],
             opens_on_request: lb.1[0] != lb.1[1],
+            follows_primary: !lb.1[0],
             outlier_detection: lb.1[2],
             options: lb.2,
             endpoints,

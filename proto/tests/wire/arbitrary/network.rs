@@ -139,6 +139,7 @@ pub(super) fn network_tables() -> impl Strategy<Value = Vec<NetworkTable>> {
         vec(text(), 0..3),
         option::of(any::<Ipv4Addr>()),
         (lb_policy(), any::<[bool; 2]>(), any::<Option<bool>>()),
+        option::of(primary::route()),
         vec(task, 0..3),
     )
         .prop_map(
@@ -148,6 +149,7 @@ pub(super) fn network_tables() -> impl Strategy<Value = Vec<NetworkTable>> {
                 aliases,
                 address,
                 (policy, [prefer_local, outlier_detection], expects_endpoint),
+                primary,
                 tasks,
             )| {
                 NetworkService {
@@ -160,6 +162,7 @@ pub(super) fn network_tables() -> impl Strategy<Value = Vec<NetworkTable>> {
                     prefer_local,
                     outlier_detection,
                     expects_endpoint,
+                    primary,
                     tasks,
                 }
             },

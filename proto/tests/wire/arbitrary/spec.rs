@@ -190,7 +190,11 @@ pub(super) fn service_spec() -> impl Strategy<Value = ServiceSpec> {
         (service_mode(), lifecycle::autoscale(), group::<Triggers>()),
         task_spec(),
         (vec(port_spec(), 0..3), vec(dependency(), 0..3), one_offs()),
-        (group::<LbConfig>(), group::<ReleaseConfig>()),
+        (
+            group::<LbConfig>(),
+            group::<ReleaseConfig>(),
+            group::<PrimaryCheck>(),
+        ),
         group::<UpdateConfig>(),
         group::<UpdateConfig>(),
     )
@@ -201,7 +205,7 @@ pub(super) fn service_spec() -> impl Strategy<Value = ServiceSpec> {
                 (mode, autoscale, triggers),
                 task,
                 (ports, depends_on, (pre_start, one_off)),
-                (lb, release),
+                (lb, release, primary),
                 update,
                 rollback,
             )| {
@@ -211,6 +215,7 @@ pub(super) fn service_spec() -> impl Strategy<Value = ServiceSpec> {
                     mode,
                     task: task.into(),
                     triggers,
+                    primary,
                     ports,
                     lb,
                     update,
