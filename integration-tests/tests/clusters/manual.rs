@@ -173,6 +173,10 @@ const PAGES: &[(&str, Example)] = &[
         DoesNotRun("needs databases: `network::applications` runs its sections"),
     ),
     (
+        "docs/guides/postgres-ha.md",
+        DoesNotRun("needs Patroni: `postgres_ha` includes the example, and runs the sections"),
+    ),
+    (
         "docs/guides/upgrades.md",
         DoesNotRun("needs two versions: `upgrade` has the releases"),
     ),

@@ -1,6 +1,6 @@
 //! Applications from Debian's packages, whose parts run on three hosts.
 //!
-//! The tests run the examples of `docs/guides/database-clusters.md` as they are.
+//! The tests of Redis and RabbitMQ run the examples of `docs/guides/database-clusters.md` as they are.
 
 mod postgresql;
 mod rabbitmq;

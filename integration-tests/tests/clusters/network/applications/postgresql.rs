@@ -3,11 +3,23 @@
 use anyhow::{Result, ensure};
 use swarmlet_integration_tests::wait_until;
 
-use super::type_section;
 use crate::{
-    cluster::{Cluster, LATER},
+    cluster::{Cluster, LATER, script},
     network::members,
 };
+
+const SERVICES: &str = r#"
+s service create --name db --constraint node.hostname==host1 --user postgres \
+    --mount type=volume,source=db,target=/var/lib/postgresql --env PGDATA=/var/lib/postgresql/main \
+    postgres sh -c '
+      [ -e $PGDATA ] || { initdb && echo "host all,replication all samenet trust" >>$PGDATA/pg_hba.conf; }
+      exec postgres -h "*" -k ""'
+s service create --name db-replica --constraint node.hostname==host2 --user postgres \
+    --mount type=volume,source=db-replica,target=/var/lib/postgresql --env PGDATA=/var/lib/postgresql/main \
+    postgres sh -c '
+      [ -e $PGDATA ] || until pg_basebackup -h db -D $PGDATA -R; do sleep 1; done
+      exec postgres -h "*" -k ""'
+"#;
 
 /// Runs a statement in the container of a service.
 pub(super) fn query(cluster: &Cluster, service: &str, statement: &str) -> Result<String> {
@@ -30,7 +42,7 @@ pub(super) fn is_replicated(cluster: &Cluster) -> Result<()> {
         "until busybox nc db 5432 </dev/null; do sleep 0.2; done; pg_isready -h db; echo code $?";
     let create = "service create --detach --name waiter --mode replicated-job postgres sh -c";
     cluster.swarmlet(&Vec::from_iter(create.split(' ').chain([waiter])))?;
-    type_section(cluster, "PostgreSQL with a replica", ("", ""))?;
+    script(&cluster.hosts[0], SERVICES)?;
     let said = wait_until(LATER, "the end of the wait for the port", || {
         let said = cluster.swarmlet(&["service", "logs", "waiter"])?;
         Ok(said.contains("code").then_some(said))
