@@ -163,7 +163,7 @@ TOGETHER = $(MAKE) --no-print-directory --jobs --output-sync=target
 test: ## Fast and loopback tests, packets on the kernel path, and a tour of the features on hosts (needs root or sudo).
 	$(call stages,test-prepare static test-fast test-loopback test-packets test-tour)
 
-test-long: ## All tests that `make test` leaves out, except test-template and those on virtual machines (needs root or sudo, and micromamba).
+test-long: ## All tests that `make test` leaves out, except test-soak, test-template and those on virtual machines (needs root or sudo, and micromamba).
 	$(call stages,test-prepare-long test-simulation test-slow test-programs test-s3 test-kernel test-docker test-other-hosts test-sid-engine)
 
 test-hosts: ## All tests that need root: those of `make test` and of `make test-long`.
@@ -248,6 +248,13 @@ test-share: ## `make test-long` with today's quarter of its tests on hosts. SHAR
 test-other-hosts:
 	$(CARGO) build --workspace --locked --bin bench
 	$(RUN_AS_ROOT) $(HOST_TESTS:%=--test %) -- $(if $(SHARE),$$($(SHARE_OF_MODULES))) $(TOUR:%=--skip %) --test-threads=$(HOST_THREADS)
+
+.PHONY: test-soak
+test-soak: ## Five hosts with a replicated PostgreSQL under random faults (MINUTES=60, SEED=N). It must fail with REPLICATION=async.
+	integration-tests/install-prerequisites soak
+	$(BUILD) --bins --test clusters
+	SEED=$(or $(SEED),$(shell date +%s)) SWARMLET_SOAK_MINUTES=$(or $(MINUTES),60) SWARMLET_SOAK_REPLICATION=$(or $(REPLICATION),sync) \
+		$(TEST) $(call runner,) --test clusters -- postgres_ha::soak:: --ignored --nocapture
 
 .PHONY: test-sid-engine
 ON_SID_ENGINE = , "env", "PATH=/var/cache/swarmlet-tests/engine:$(PATH):/usr/sbin:/sbin", "SWARMLET_TEST_STORE=containerd"

@@ -16,7 +16,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        target: [test-simulation, advisories, test-share]
+        target: [test-simulation, advisories, test-share, test-soak]
     runs-on: ubuntu-24.04
     timeout-minutes: 240
     steps:
@@ -30,3 +30,8 @@ jobs:
           init-shell: none
       - run: make prepare-github
       - run: make ${{ matrix.target }}
+      - if: failure() && matrix.target == 'test-soak'
+        uses: actions/upload-artifact@ea165f8d65b6e75b540449e92b4886f43607fa02 # v4
+        with:
+          name: soak
+          path: target/*/debug/postgres-ha

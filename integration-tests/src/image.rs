@@ -128,6 +128,31 @@ impl Image {
         )
     }
 
+    /// `patroni`: the packages of `docs/examples/postgres-ha`, and a shell.
+    ///
+    /// # Errors
+    ///
+    /// If one of the packages is not installed.
+    pub fn patroni() -> Result<Self> {
+        let system = [
+            "base-files",
+            "busybox-static",
+            "coreutils",
+            "dash",
+            "grep",
+            "libc-bin",
+            "sed",
+        ];
+        let example = [
+            "etcd-client",
+            "etcd-server",
+            "patroni",
+            "postgresql",
+            "python3-etcd",
+        ];
+        Self::of_packages("patroni", &[&system[..], &example].concat())
+    }
+
     /// `node`: [`servers`](Self::servers) with Node.js.
     ///
     /// # Errors

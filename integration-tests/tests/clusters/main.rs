@@ -31,6 +31,7 @@ mod many_deployments;
 mod moving_in;
 mod network;
 mod package;
+mod postgres_ha;
 mod proxy_protocol;
 mod recovery;
 mod routes;

@@ -7,7 +7,7 @@ use swarmlet_integration_tests::Image;
 
 use super::reader::Reader;
 use super::{ROOT, example};
-use crate::cluster::Cluster;
+use crate::{cluster::Cluster, postgres_ha::database::build_base_image};
 
 const TUTORIAL: &str = include_str!("../../../../docs/tutorial.md");
 const EXAMPLES: &str = include_str!("../../../../docs/examples/README.md");
@@ -56,6 +56,8 @@ fn the_tutorial_works() -> Result<()> {
 #[test]
 fn the_example_stacks_work() -> Result<()> {
     let cluster = hosts_with_images()?;
+    cluster.hosts[0].import(&Image::patroni()?)?;
+    build_base_image(&cluster.hosts[0])?;
     let mut reader = Reader::new(&cluster)?;
     reader.follow(&example::steps(&format!("\n{UP}")))?;
     let mut deployed = Vec::new();

@@ -1,0 +1,193 @@
+//! Members that have lost their host, their data or their etcd.
+
+use std::{thread, time::Duration};
+
+use anyhow::{Context, Result, ensure};
+use swarmlet_integration_tests::{Host, alone, measured::noted, wait_until};
+
+use super::{
+    clients::{Clients, now},
+    database::{Database, Member, RECOVERY_LIMIT},
+    guide,
+};
+use crate::cluster::LATER;
+
+/// Runs a scenario under load. Afterwards, all members must be healthy, and no acknowledged row may be lost.
+fn check(scenario: fn(&Database, &Clients) -> Result<()>) {
+    let _alone = alone().unwrap();
+    let database = Database::start(4).unwrap();
+    let clients = Clients::start(&database).unwrap();
+    scenario(&database, &clients).unwrap();
+    database.wait_until_healthy().unwrap();
+    clients.longest_pause(now()).unwrap();
+    let rows = clients.check_rows().unwrap();
+    noted("acknowledged rows, none lost", &rows.to_string());
+}
+
+#[test]
+fn a_host_is_replaced_as_the_guide_says() {
+    check(|database, _| {
+        replace(database, database.primary()?.host)?;
+        database.wait_until_healthy()?;
+        let etcd = database.type_in("swarmlet exec etcd etcdctl member list")?;
+        let counts = (etcd.lines().count(), etcd.matches(", started,").count());
+        ensure!(counts == (3, 3), "{etcd}");
+        Ok(())
+    });
+}
+
+#[test]
+fn the_primary_is_lost_during_the_first_copy_of_a_new_member() {
+    check(|database, clients| {
+        let hosts = &database.cluster.hosts;
+        database.query(
+            "CREATE TABLE ballast AS SELECT repeat('x', 1000) FROM generate_series(1, 100000)",
+        )?;
+        database.wait_until_healthy()?;
+        // The copy now takes about a minute. The fourth host is the worker, so the managers can lose another one.
+        hosts.limit_rate(Some("20mbit"))?;
+        replace(database, &hosts[3])?;
+        let new = wait_until(RECOVERY_LIMIT, "a copy, and three members of etcd", || {
+            let new = database.with_role("copying")?;
+            new.exec(&["test", "-d", "/data/new/base"])?;
+            database.type_in("swarmlet exec etcd etcdctl --endpoints etcd1:2379,etcd2:2379,etcd3:2379 endpoint health")?;
+            database.check_successor()?;
+            Ok(Some(new))
+        })?;
+        let old = database.primary()?;
+        database.power_off(old.host)?;
+        hosts.limit_rate(None)?;
+        new.exec(&["test", "!", "-e", "/data/current/base"])?;
+
+        let primary = database.wait_for_successor(&old)?;
+        ensure!(primary.name != new.name, "the empty member is the primary");
+        // A commit needs a standby, so the new member has completed another copy.
+        clients.longest_pause(now())?;
+        clients.check_rows()?;
+        database.power_on(old.host)
+    });
+}
+
+#[test]
+fn members_that_cannot_catch_up_copy_the_primary() {
+    check(|database, _| {
+        let hosts = &database.cluster.hosts;
+        let old = database.primary()?;
+        hosts.disconnect(old.host)?;
+        database.wait_for_successor(&old)?;
+        // The former primary has diverged, and pg_rewind needs these files.
+        wait_until(LATER, "a demoted primary", || {
+            let is_standby = old.exec(&["psql", "-Atc", "SELECT pg_is_in_recovery()"])?;
+            Ok((is_standby == "t").then_some(()))
+        })?;
+        old.exec(&["sh", "-c", "rm /data/current/pg_wal/0*[0-9A-F]"])?;
+        let copies = count_copies(&old)?;
+        hosts.connect(old.host)?;
+        database.wait_until_healthy()?;
+        ensure!(count_copies(&current(database, &old)?)? > copies, "no copy");
+
+        let standby = database.with_role("standby")?;
+        database.power_off(standby.host)?;
+        discard_wal(database)?;
+        database.power_on(standby.host)?;
+        database.wait_until_healthy()?;
+        let logs = current(database, &standby)?.logs()?;
+        ensure!(logs.contains("cannot catch up"), "{logs}");
+        Ok(())
+    });
+}
+
+#[test]
+fn an_empty_etcd_and_an_empty_member_do_not_replace_the_database() {
+    check(|database, _| {
+        database.type_in(&guide("etcd has lost its quorum"))?;
+        database.wait_until_healthy()?;
+
+        let members = database.members()?;
+        let first = members.iter().find(|member| member.name == "db1");
+        let first = first.context("no db1")?;
+        if first.role == "primary" {
+            database.type_in(&guide("Switch over"))?;
+            database.wait_until_healthy()?;
+        }
+        database.type_in("swarmlet service scale db=0")?;
+        wait_until(LATER, "the end of all members", || {
+            Ok(members
+                .iter()
+                .all(|member| member.container().is_err())
+                .then_some(()))
+        })?;
+        let empty =
+            "docker run --rm --network none -v shop_db-1:/data postgres-ha rm -r /data/current";
+        first.host.run("sh", &["-c", empty])?.success()?;
+        database.type_in("swarmlet exec etcd etcdctl del --prefix /service/")?;
+
+        database.type_in("swarmlet service scale --detach db=1")?;
+        let first = wait_until(LATER, "the empty member", || {
+            let first = current(database, first)?;
+            Ok(first.logs()?.contains("is empty").then_some(first))
+        })?;
+        // Creating a database takes about three seconds.
+        thread::sleep(Duration::from_secs(15));
+        ensure!(
+            first.exec(&["ls", "/data"])?.is_empty(),
+            "{}",
+            first.logs()?
+        );
+        database.type_in("swarmlet service scale db=3").map(drop)
+    });
+}
+
+#[test]
+fn a_member_that_lacks_commits_is_not_promoted_even_with_the_lock() {
+    check(|database, clients| {
+        let name = database
+            .query("SELECT application_name FROM pg_stat_replication WHERE sync_state = 'async'")?;
+        let members = database.members()?;
+        let behind = members.iter().find(|member| member.name == name);
+        let behind = behind.context("no asynchronous standby")?;
+        let receiver = behind.exec(&["psql", "-Atc", "SELECT pid FROM pg_stat_wal_receiver"])?;
+        behind.exec(&["busybox", "kill", "-STOP", &receiver])?;
+        clients.wait_for_all()?;
+        database.type_in(&format!(
+            "swarmlet exec etcd etcdctl put /service/db/leader {name}"
+        ))?;
+        wait_until(LATER, "the release of the lock", || {
+            Ok(behind.logs()?.contains("releasing the lock").then_some(()))
+        })
+    });
+}
+
+fn replace(database: &Database, host: &Host) -> Result<()> {
+    database.power_off(host)?;
+    let cluster = &database.cluster;
+    wait_until(LATER, "a node that is down", || {
+        let nodes = cluster.nodes(&cluster.hosts[0])?;
+        Ok((nodes[host.name()]["Status"] == "Down").then_some(()))
+    })?;
+    let commands = guide("Replace a host").replace("host3", host.name());
+    database.type_in(&commands).map(drop)
+}
+
+/// The task that now has the slot of `former`.
+fn current<'a>(database: &'a Database, former: &Member) -> Result<Member<'a>> {
+    let mut members = database.members()?.into_iter();
+    let member = members.find(|member| member.name == former.name);
+    member.with_context(|| format!("{} does not run", former.name))
+}
+
+fn count_copies(member: &Member) -> Result<usize> {
+    Ok(member.logs()?.matches("copying the database").count())
+}
+
+/// Writes more WAL than the primary keeps for a standby that has left.
+fn discard_wal(database: &Database) -> Result<()> {
+    wait_until(LATER, "the end of the standby's slot", || {
+        let slots = database.query("SELECT count(*) FROM pg_replication_slots")?;
+        Ok((slots == "1").then_some(()))
+    })?;
+    database.query("SELECT pg_logical_emit_message(false, '', ''), pg_switch_wal() FROM generate_series(1, 20)")?;
+    // This commit waits until the other standby has all of it.
+    database.query("CREATE TABLE marker ()")?;
+    database.query("CHECKPOINT").map(drop)
+}

@@ -1,0 +1,110 @@
+//! Memory, descriptors and disks of the node that is never restarted, and the volumes of the members.
+
+use std::{fs, path::Path};
+
+use anyhow::{Context, Result, ensure};
+use swarmlet_integration_tests::{Host, Pid, resident_bytes};
+
+use crate::postgres_ha::database::Database;
+
+pub(super) struct Usage {
+    processes: [Pid; 2],
+    gauges: Vec<Gauge>,
+}
+
+struct Gauge {
+    name: &'static str,
+    value: u64,
+    /// The allowed growth since the start, however long the run is.
+    allowance: u64,
+}
+
+impl Usage {
+    pub(super) fn measure(database: &Database) -> Result<Self> {
+        let hosts = &database.cluster.hosts;
+        let host = &hosts[0];
+        let (daemon, balancer) = (host.daemon()?, host.balancer()?);
+        let engine = |host: &Host| host.engine().socket().with_file_name("docker-root");
+        let mut volumes = 0;
+        for host in hosts.iter() {
+            volumes = volumes.max(mebibytes(host, &engine(host).join("volumes"))?);
+        }
+        let gauges = [
+            // The manager's caches and histories fill up, and it may become the leader.
+            (
+                "memory of the daemon, MiB",
+                resident_bytes(daemon)? >> 20,
+                64,
+            ),
+            (
+                "memory of the balancer, MiB",
+                resident_bytes(balancer)? >> 20,
+                16,
+            ),
+            // Fewer than one for each failover of an hour.
+            ("descriptors of the daemon", descriptors(daemon)?, 29),
+            ("descriptors of the balancer", descriptors(balancer)?, 29),
+            (
+                "data directory, MiB",
+                mebibytes(host, &host.data_directory())?,
+                64,
+            ),
+            (
+                "Docker's directory, MiB",
+                mebibytes(host, &engine(host))?,
+                64,
+            ),
+            // PostgreSQL keeps up to 1.25 GiB of WAL, and etcd 0.4 GiB.
+            ("volumes of the fullest host, MiB", volumes, 2048),
+        ];
+        let gauges = gauges.map(|(name, value, allowance)| Gauge {
+            name,
+            value,
+            allowance,
+        });
+        Ok(Self {
+            processes: [daemon, balancer],
+            gauges: gauges.into(),
+        })
+    }
+}
+
+/// Compares the last sample with the first.
+pub(super) fn check(samples: &[Usage]) -> Result<()> {
+    let (first, last) = samples.first().zip(samples.last()).context("no sample")?;
+    ensure!(
+        first.processes == last.processes,
+        "the daemon or the balancer of the first host has restarted"
+    );
+    for (first, last) in first.gauges.iter().zip(&last.gauges) {
+        let (name, limit) = (first.name, first.value + first.allowance);
+        ensure!(
+            last.value <= limit,
+            "{name}: {} is over {limit}",
+            last.value
+        );
+    }
+    Ok(())
+}
+
+/// Each gauge with its values at the start and after each round.
+pub(super) fn rows(samples: &[Usage]) -> impl Iterator<Item = (&'static str, String)> {
+    let gauges = samples.iter().take(1).flat_map(|first| &first.gauges);
+    gauges.enumerate().map(|(index, gauge)| {
+        let values = samples
+            .iter()
+            .map(|sample| sample.gauges[index].value.to_string());
+        (gauge.name, Vec::from_iter(values).join(", "))
+    })
+}
+
+fn descriptors(process: Pid) -> Result<u64> {
+    Ok(fs::read_dir(format!("/proc/{}/fd", process.as_raw_nonzero()))?.count() as u64)
+}
+
+fn mebibytes(host: &Host, path: &Path) -> Result<u64> {
+    // `du` fails if a file vanishes meanwhile, but still prints the sum.
+    let output = host.run("du", &["-smx", &path.to_string_lossy()])?;
+    let size = output.stdout.split('\t').next().unwrap_or_default();
+    size.parse().with_context(|| format!("{output:?}"))
+}
