@@ -3,6 +3,7 @@
 //! Each task with such a check has its own asynchronous task, which sends the probes and counts the results with
 //! [`swarmlet_core::check`]. It tells the worker when the health changes, and why a task is not healthy yet.
 
+pub(crate) mod primary;
 mod probe;
 
 use std::net::SocketAddr;

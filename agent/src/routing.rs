@@ -11,7 +11,8 @@ use swarmlet_core::endpoints::{
     Endpoint, EndpointState, Https, KernelKey, ListenAddress, Listener, Split, Table,
 };
 use swarmlet_core::model::{
-    LbPolicy, NodeId, OutlierReason, PortOptions, PortProblem, ProxyProtocol, RequestTotals, TaskId,
+    LbPolicy, NodeId, OutlierReason, PortOptions, PortProblem, PrimaryClaim, ProxyProtocol,
+    RequestTotals, TaskId,
 };
 use swarmlet_core::release::Counted;
 use swarmlet_core::usage::Traffic;
@@ -26,7 +27,7 @@ use crate::cause::chain;
 use crate::files::Vault;
 use crate::runtime::log::{LogLine, LogQuery};
 use crate::store::Store;
-use crate::worker::{LocalEndpoints, WorkerHandle};
+use crate::worker::{LocalClaim, LocalEndpoints, WorkerHandle};
 
 /// Receives tables; implemented by the balancer.
 pub trait TableSink: Send + Sync {
@@ -97,6 +98,8 @@ pub struct RoutedListener {
     pub expects_endpoint: bool,
     /// Whether no task keeps the port open, so that a refusal says nothing about a task.
     pub opens_on_request: bool,
+    /// Whether the only endpoint is a primary, which loses its connections when it leaves the table.
+    pub follows_primary: bool,
     /// How the balancer treats the port's clients.
     pub options: PortOptions,
     /// The endpoints that serve the port.
@@ -114,7 +117,7 @@ pub struct RoutedEndpoint {
     pub address: SocketAddr,
     /// The task's port on its node, which other nodes connect to.
     pub task_port: u16,
-    /// Whether nothing listens on the task port, so that other nodes connect through the relays.
+    /// Whether other nodes connect through the relays: nothing listens on the task port, or the task is a primary.
     pub is_private: bool,
     /// Share of the connections, relative to the other endpoints.
     pub weight: u32,
@@ -151,6 +154,9 @@ pub struct SinkReport {
 /// container before the managers do. Without a manager, the table does not change at all while containers come and
 /// go.
 ///
+/// For the same reason, the newest claim of an own primary can take connections away from it. Other nodes reach a
+/// primary through the relays, so that this also holds for their clients.
+///
 /// Task ports of this node are at its `local` address, because the advertised address may work only for other nodes.
 pub(crate) fn route(
     table: &Table,
@@ -158,12 +164,14 @@ pub(crate) fn route(
     local: IpAddr,
     own: &LocalEndpoints,
 ) -> RoutedTable {
+    let has_relay = |node: &NodeId| table.relays.iter().any(|relay| relay.node == *node);
     let routed = |listener: &Listener| {
+        let is_relayed = listener.follows_primary && has_relay(node);
         let known = listener.endpoints.iter();
-        let known = known.filter_map(|one| Some((one, address(one, node, local, own)?)));
+        let known = known.filter_map(|one| Some((one, locate(listener, one, node, local, own)?)));
         let ready = known
             .clone()
-            .filter(|(one, _)| one.state == EndpointState::Ready);
+            .filter(|(_, (_, state))| *state == EndpointState::Ready);
         let weights = table
             .zones
             .weights(&listener.service, node, ready.map(|(one, _)| &one.node));
@@ -175,19 +183,20 @@ pub(crate) fn route(
             outlier_detection: listener.outlier_detection,
             expects_endpoint: listener.expects_endpoint,
             opens_on_request: listener.opens_on_request,
+            follows_primary: listener.follows_primary,
             options: listener.options.clone(),
             endpoints: known
-                .map(|(endpoint, address)| RoutedEndpoint {
+                .map(|(endpoint, (address, state))| RoutedEndpoint {
                     task: endpoint.task.clone(),
                     node: Some(&endpoint.node).filter(|other| *other != node).cloned(),
                     address,
                     task_port: endpoint.address.port(),
-                    is_private: endpoint.is_private,
+                    is_private: endpoint.is_private || (is_relayed && has_relay(&endpoint.node)),
                     version: endpoint.version,
                     weight: *weights.get(&endpoint.node).unwrap_or(&endpoint.weight),
                     local: endpoint.node == *node,
                     proxy_protocol: endpoint.proxy_protocol,
-                    draining: endpoint.state == EndpointState::Draining,
+                    draining: state == EndpointState::Draining,
                 })
                 .collect(),
         }
@@ -202,21 +211,33 @@ pub(crate) fn route(
     }
 }
 
-/// Returns the address of an endpoint as seen from this node; `None` for an own task that is not running.
-fn address(
+/// Returns the address and state of an endpoint as seen from this node; `None` for an own task that cannot serve.
+fn locate(
+    listener: &Listener,
     endpoint: &Endpoint,
     node: &NodeId,
     local: IpAddr,
     own: &LocalEndpoints,
-) -> Option<SocketAddr> {
+) -> Option<(SocketAddr, EndpointState)> {
     if endpoint.node != *node {
-        return Some(endpoint.address);
+        return Some((endpoint.address, endpoint.state));
     }
-    let address = own.serving.get(&endpoint.task)?;
-    Some(match (address, endpoint.local) {
-        (Some(address), Some(local)) => SocketAddr::new(*address, local.port()),
+    let serving = own.serving.get(&endpoint.task).copied();
+    let (address, state) = if listener.follows_primary {
+        let newest = LocalClaim::resolve(own.claims.get(&endpoint.task).copied(), serving)?;
+        match newest.claim {
+            PrimaryClaim::Passes => (newest.address, endpoint.state),
+            PrimaryClaim::Unanswered => (newest.address, EndpointState::Draining),
+            PrimaryClaim::Fails => return None,
+        }
+    } else {
+        (serving?, endpoint.state)
+    };
+    let address = match (address, endpoint.local) {
+        (Some(address), Some(local)) => SocketAddr::new(address, local.port()),
         (Some(_) | None, _) => SocketAddr::new(reachable(local), endpoint.address.port()),
-    })
+    };
+    Some((address, state))
 }
 
 /// How long the first table waits until the node's own containers were inspected. A running balancer continues with

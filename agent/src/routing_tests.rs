@@ -2,7 +2,7 @@ use std::net::Ipv4Addr;
 use std::sync::Mutex;
 
 use futures_util::FutureExt;
-use swarmlet_core::endpoints::{Endpoint, Listener, NodeZone};
+use swarmlet_core::endpoints::{Endpoint, Listener, NodeZone, Relay};
 use swarmlet_core::model::{ContainerStatus, Protocol, ServiceId, Task, TaskState, Version};
 
 use super::*;
@@ -126,6 +126,54 @@ fn own_tasks_are_reached_by_their_own_address() {
             ("192.168.0.5:20000".to_owned(), false),
         ]
     );
+}
+
+#[test]
+fn the_newest_claim_of_an_own_primary_restricts_the_table() {
+    use EndpointState::{Draining, Ready};
+    use PrimaryClaim::{Fails, Passes, Unanswered};
+    for (listed, claim, is_healthy, is_draining) in [
+        (Ready, Some(Passes), false, Some(false)),
+        (Draining, Some(Passes), true, Some(true)),
+        (Ready, Some(Unanswered), true, Some(true)),
+        (Ready, Some(Fails), true, None),
+        (Ready, None, true, Some(true)),
+        (Ready, None, false, None),
+    ] {
+        let mut table = table(9, vec![endpoint(1, 1, listed)]);
+        table.listeners[0].follows_primary = true;
+        let (mut own, id, address) = (LocalEndpoints::default(), TaskId::from_random(1), None);
+        own.claims
+            .extend(claim.map(|claim| (id.clone(), LocalClaim { claim, address })));
+        own.serving.extend(is_healthy.then_some((id, address)));
+        let routed = route(&table, &NodeId::from_random(1), [10, 0, 0, 1].into(), &own);
+        let found = routed.listeners[0].endpoints.first();
+        assert_eq!(
+            found.map(|found| found.draining),
+            is_draining,
+            "{listed:?} {claim:?}"
+        );
+    }
+}
+
+#[test]
+fn a_primary_is_reached_through_the_relays_if_both_nodes_have_one() {
+    for (follows_primary, relays, expected) in [
+        (true, [1, 2], true),
+        (true, [1, 3], false),
+        (true, [2, 3], false),
+        (false, [1, 2], false),
+    ] {
+        let mut table = table(9, vec![endpoint(1, 2, EndpointState::Ready)]);
+        table.listeners[0].follows_primary = follows_primary;
+        table.relays.extend(relays.map(|node| Relay {
+            node: NodeId::from_random(node),
+            address: format!("10.0.0.{node}:2374").parse().unwrap(),
+        }));
+        let own = LocalEndpoints::default();
+        let routed = route(&table, &NodeId::from_random(1), [10, 0, 0, 1].into(), &own);
+        assert_eq!(routed.listeners[0].endpoints[0].is_private, expected);
+    }
 }
 
 #[test]

@@ -6,7 +6,7 @@
 mod build;
 mod disk;
 mod observe;
-mod program;
+pub(crate) mod program;
 mod swap;
 mod volumes;
 

@@ -7,7 +7,7 @@
 //! | A dump writes neither output nor files for `stall_ms` | It fails, and its processes are ended. |
 //! | The manager is gone | The processes of a dump are ended. A load continues: half a dump is worse than a whole one. |
 
-mod processes;
+pub(crate) mod processes;
 mod shell;
 
 use std::collections::BTreeMap;
@@ -38,7 +38,8 @@ const LOAD_TAIL_BYTES: usize = 4500;
 const START_LIMIT: Duration = Duration::from_secs(60);
 
 /// Starts a command in the task's container.
-type Exec<'a> = dyn Fn(ExecCommand) -> BoxFuture<'a, Result<Execution, RuntimeError>> + Sync + 'a;
+pub(crate) type Exec<'a> =
+    dyn Fn(ExecCommand) -> BoxFuture<'a, Result<Execution, RuntimeError>> + Sync + 'a;
 
 /// Sends the standard output of a command as a body, which gets its end only if the command succeeds.
 pub(super) async fn dump(
@@ -281,4 +282,4 @@ fn one_line(bytes: &[u8]) -> String {
 }
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

@@ -25,7 +25,10 @@ pub(super) async fn ask(
         let stream = stream.map_err(|error| describe(&error))?;
         match &check.probe {
             Probe::Tcp { .. } => Ok(()),
-            Probe::Http { path, .. } => get(stream, &check.timing.host(), path).await,
+            Probe::Http { path, .. } => match get(stream, &check.timing.host(), path).await? {
+                status if status.is_success() || status.is_redirection() => Ok(()),
+                status => Err(format!("status {}", status.as_u16())),
+            },
         }
     };
     let result = match timeout(check.timing.timeout(), asked).await {
@@ -37,7 +40,7 @@ pub(super) async fn ask(
 
 /// Connects to a task. A port that expects a PROXY header gets one without a client address, because the node itself
 /// is the client.
-async fn connect(
+pub(super) async fn connect(
     address: SocketAddr,
     proxy_protocol: Option<ProxyProtocol>,
 ) -> io::Result<TcpStream> {
@@ -61,7 +64,7 @@ fn describe(error: &io::Error) -> String {
     error.kind().to_string()
 }
 
-async fn get(stream: TcpStream, host: &str, path: &str) -> Result<(), String> {
+pub(super) async fn get(stream: TcpStream, host: &str, path: &str) -> Result<StatusCode, String> {
     let failed = |error: hyper::Error| error.to_string();
     let (mut sender, connection) = http1::handshake(TokioIo::new(stream))
         .await
@@ -79,14 +82,7 @@ async fn get(stream: TcpStream, host: &str, path: &str) -> Result<(), String> {
         response = &mut response => response,
         _ended = connection => response.await,
     };
-    match response.map_err(failed)?.status() {
-        status if status.is_success() || status.is_redirection() => Ok(()),
-        status => Err(format!("status {}", text(status))),
-    }
-}
-
-fn text(status: StatusCode) -> String {
-    status.as_u16().to_string()
+    Ok(response.map_err(failed)?.status())
 }
 
 #[cfg(test)]

@@ -17,7 +17,7 @@ use std::sync::Arc;
 
 use futures_util::future::{BoxFuture, ready};
 use swarmlet_core::endpoints::Table;
-use swarmlet_core::model::{Cidr, DnsConfig, NetworkId, NodeId, TaskId, TaskNetwork};
+use swarmlet_core::model::{Cidr, DnsConfig, NetworkId, NodeId, PrimaryClaim, TaskId, TaskNetwork};
 use swarmlet_proto::bridge;
 use tokio::sync::watch;
 
@@ -72,6 +72,8 @@ pub struct OwnTask {
     pub listening: Vec<u16>,
     /// Whether its container runs and is healthy.
     pub serving: bool,
+    /// Its newest claim, for a table that names it as a primary; `None` if it cannot have connections.
+    pub primary_claim: Option<PrimaryClaim>,
     /// Whether one of its containers has an IAM role.
     pub has_role: bool,
     /// The name servers for names that are not services; empty for those of the host.

@@ -9,6 +9,7 @@ use super::handle::{Assignments, Command};
 use super::task_state::Entry;
 use super::{Done, Worker, owner};
 use crate::check::Report;
+use crate::check::primary::ClaimReport;
 use crate::network::listening::Listening;
 use crate::runtime::{RuntimeError, RuntimeEvent};
 
@@ -62,6 +63,15 @@ impl Worker {
         };
         tracing::info!(task = %report.task, health = ?report.health, reason = report.reason, "the health of a task changed");
         entry.report(report, now());
+    }
+
+    /// Ignores the result of an earlier check or container.
+    pub(super) fn note_claim(&mut self, report: &ClaimReport) {
+        if let Some(entry) = self.entries.get_mut(&report.subject.task)
+            && entry.primary_subject(self.scope.advertise).as_ref() == Some(&report.subject)
+        {
+            entry.set_claim(Some(report.claim));
+        }
     }
 
     pub(super) fn listens(&mut self, listening: Listening) {

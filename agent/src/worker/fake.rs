@@ -105,6 +105,8 @@ struct Shared {
     /// The tasks whose containers the engine does not describe.
     silent: BTreeSet<TaskId>,
     description_time: Duration,
+    /// How long a command needs to start, and its exit code.
+    commands: Option<(Duration, i32)>,
 }
 
 impl FakeRuntime {
@@ -201,6 +203,17 @@ impl FakeRuntime {
     /// Sets how long the engine needs to describe itself.
     pub(crate) fn describe_in(&self, time: Duration) {
         self.lock().description_time = time;
+    }
+
+    /// Sets how long later commands need to start, and their exit code.
+    pub(crate) fn answer_commands(&self, delay: Duration, code: i32) {
+        self.lock().commands = Some((delay, code));
+    }
+
+    /// Gives a container another process, as `docker restart` does, and sends an event.
+    pub(crate) fn restart(&self, task: &TaskId) {
+        self.lock().containers.get_mut(task).unwrap().pid += 1;
+        self.tell(task);
     }
 
     fn step(&self, name: &'static str, task: &TaskId) -> Result<(), RuntimeError> {
@@ -442,6 +455,10 @@ impl Runtime for FakeRuntime {
     ) -> BoxFuture<'a, Result<Execution, RuntimeError>> {
         async move {
             self.step("exec", task)?;
+            let (delay, code) = self.lock().commands.unwrap_or((Duration::ZERO, 3));
+            if !delay.is_zero() {
+                tokio::time::sleep(delay).await;
+            }
             let (input, received) = tokio::io::duplex(64);
             let written = |stream, data: bytes::Bytes| Ok(Written { stream, data });
             let words = command.words.join(" ").into_bytes();
@@ -465,14 +482,14 @@ impl Runtime for FakeRuntime {
                     .take_while(|part| std::future::ready(part.is_some()))
                     .filter_map(std::future::ready)
                     .boxed(),
-                process: Box::new(FakeProcess(resized)),
+                process: Box::new(FakeProcess(resized, code)),
             })
         }
         .boxed()
     }
 }
 
-struct FakeProcess(mpsc::UnboundedSender<TerminalSize>);
+struct FakeProcess(mpsc::UnboundedSender<TerminalSize>, i32);
 
 impl ExecProcess for FakeProcess {
     fn resize(&self, size: TerminalSize) -> BoxFuture<'_, Result<(), RuntimeError>> {
@@ -481,6 +498,6 @@ impl ExecProcess for FakeProcess {
     }
 
     fn exit_code(&self) -> BoxFuture<'_, Result<Option<i32>, RuntimeError>> {
-        async { Ok(Some(3)) }.boxed()
+        async { Ok(Some(self.1)) }.boxed()
     }
 }

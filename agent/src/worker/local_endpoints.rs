@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use swarmlet_core::model::TaskId;
+use swarmlet_core::model::{PrimaryClaim, TaskId};
 
 /// The node's own tasks and how to reach them now.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -18,6 +18,25 @@ pub(crate) struct LocalEndpoints {
     pub(crate) complete: bool,
     /// The containers that accept connections, each with its own address if it has one.
     pub(crate) serving: BTreeMap<TaskId, Option<IpAddr>>,
+    /// The containers with a primary check, healthy or not.
+    pub(crate) claims: BTreeMap<TaskId, LocalClaim>,
+}
+
+/// The newest result of a container's primary check.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct LocalClaim {
+    pub(crate) claim: PrimaryClaim,
+    /// `None` if the container uses the host's address.
+    pub(crate) address: Option<IpAddr>,
+}
+
+impl LocalClaim {
+    /// A container without a check keeps its connections while it is `serving`. The removal of the check may arrive
+    /// before the table that no longer follows a primary.
+    pub(crate) fn resolve(checked: Option<Self>, serving: Option<Option<IpAddr>>) -> Option<Self> {
+        let claim = PrimaryClaim::Unanswered;
+        checked.or(serving.map(|address| Self { claim, address }))
+    }
 }
 
 impl LocalEndpoints {
@@ -26,14 +45,16 @@ impl LocalEndpoints {
         &mut self,
         complete: bool,
         serving: BTreeMap<TaskId, Option<IpAddr>>,
+        claims: BTreeMap<TaskId, LocalClaim>,
     ) -> bool {
-        if self.complete == complete && self.serving == serving {
+        if self.complete == complete && self.serving == serving && self.claims == claims {
             return false;
         }
         *self = Self {
             number: self.number + 1,
             complete,
             serving,
+            claims,
         };
         true
     }

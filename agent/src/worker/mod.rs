@@ -17,6 +17,7 @@
 //!   successor wait.
 //! - *Health checks by the node* are made by `agent/src/check` and counted by `core::check`. `task_state/follow.rs`
 //!   defines their effect on the task.
+//! - *Primary checks* are made by `agent/src/check/primary.rs`. They change only the claim in the task's status.
 //! - *Published ports* are tried by `agent/src/network/reach.rs`. A closed port is reported, and changes nothing else.
 
 mod assign;
@@ -56,7 +57,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 pub(crate) use self::handle::{Assignments, WorkerHandle};
-pub(crate) use self::local_endpoints::LocalEndpoints;
+pub(crate) use self::local_endpoints::{LocalClaim, LocalEndpoints};
 pub(crate) use self::orders::StartProgress;
 pub use self::orders::StartTaskError;
 pub(crate) use self::outbox::Outbox;
@@ -64,6 +65,7 @@ pub(crate) use self::outbox::Outbox;
 use self::handle::Command;
 use self::task_state::{Entry, Outcome, Step};
 use crate::alarm::{Alarm, Duty};
+use crate::check::primary::{ClaimReport, PrimaryChecker};
 use crate::check::{Checker, Report};
 use crate::connection::Connection;
 use crate::credentials::Credentials;
@@ -107,6 +109,8 @@ pub(crate) struct Worker {
     /// The health checks that this node runs.
     checkers: BTreeMap<TaskId, Checker>,
     reports: (mpsc::Sender<Report>, mpsc::Receiver<Report>),
+    primary_checkers: BTreeMap<TaskId, PrimaryChecker>,
+    claims: (mpsc::Sender<ClaimReport>, mpsc::Receiver<ClaimReport>),
     /// The containers with networks or published ports whose open ports are read.
     listeners: BTreeMap<TaskId, Listener>,
     listening: (mpsc::Sender<Listening>, mpsc::Receiver<Listening>),
@@ -207,6 +211,8 @@ impl Worker {
             checkers: BTreeMap::new(),
             // Health rarely changes, and a checker can wait.
             reports: mpsc::channel(16),
+            primary_checkers: BTreeMap::new(),
+            claims: mpsc::channel(16),
             listeners: BTreeMap::new(),
             listening: mpsc::channel(16),
             slots: Arc::new(Semaphore::new(CONCURRENT_STEPS)),
@@ -271,6 +277,7 @@ impl Worker {
                 Some(command) = self.commands.recv() => self.command(command),
                 Some(event) = events.next() => self.event(event),
                 Some(report) = self.reports.1.recv() => self.report(report),
+                Some(report) = self.claims.1.recv() => self.note_claim(&report),
                 Some(listening) = self.listening.1.recv() => self.listens(listening),
                 Some(done) = self.calls.join_next_with_id() => self.done(done),
                 Some(saved) = self.saves.join_next() => self.saved(saved),

@@ -15,10 +15,12 @@ impl Worker {
         let entries = self.entries.values();
         let known = entries.filter_map(|entry| Some((entry.id.clone(), entry.serving()?)));
         let serving = strangers.chain(known).collect();
+        let entries = self.entries.values();
+        let claims = entries.filter_map(|entry| Some((entry.id.clone(), entry.local_claim()?)));
         let looked = self.has_looked();
         // Stays true once it was true, even if the engine becomes unavailable later.
         self.local_endpoints
-            .send_if_modified(|own| own.replace(own.complete || looked, serving));
+            .send_if_modified(|own| own.replace(own.complete || looked, serving, claims.collect()));
     }
 
     /// Tells the host which containers it connects.

@@ -13,6 +13,7 @@ use super::task_state::{Entry, Step};
 use super::{Done, Worker, outbox, owner};
 use crate::cause::chain;
 use crate::check::Checker;
+use crate::check::primary::PrimaryChecker;
 use crate::network::listening::Listener;
 use crate::random::random;
 use crate::runtime::RuntimeError;
@@ -27,6 +28,7 @@ impl Worker {
         let ids: Vec<TaskId> = self.entries.keys().cloned().collect();
         for id in &ids {
             self.note(id, moment);
+            self.check_primary(id);
         }
         if self.listed && self.complete {
             let entries = &self.entries;
@@ -112,6 +114,23 @@ impl Worker {
         }
         if entry.is_gone() {
             self.forget(id);
+        }
+    }
+
+    /// Starts, replaces or stops the task's primary check.
+    fn check_primary(&mut self, id: &TaskId) {
+        let Some(entry) = self.entries.get_mut(id) else {
+            return;
+        };
+        let Some(subject) = entry.primary_subject(self.scope.advertise) else {
+            self.primary_checkers.remove(id);
+            return entry.expire_claim();
+        };
+        let known = self.primary_checkers.get(id);
+        if known.is_none_or(|checker| checker.subject != subject) {
+            let (runtime, scope) = (self.runtime.clone(), self.scope.clone());
+            let checker = PrimaryChecker::spawn(subject, runtime, scope, self.claims.0.clone());
+            self.primary_checkers.insert(id.clone(), checker);
         }
     }
 
@@ -231,6 +250,7 @@ impl Worker {
     fn forget(&mut self, id: &TaskId) {
         self.ports.release(id, now());
         self.entries.remove(id);
+        self.primary_checkers.remove(id);
         self.checkers.remove(id);
         self.listeners.remove(id);
         self.published.remove(id);

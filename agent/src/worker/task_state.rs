@@ -13,6 +13,7 @@
 mod connections;
 pub(super) mod follow;
 pub(super) mod group;
+mod primary;
 mod progress;
 mod restart;
 

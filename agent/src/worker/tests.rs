@@ -9,6 +9,8 @@ mod writers;
 mod alone;
 #[path = "files_tests.rs"]
 mod files;
+#[path = "primary_tests.rs"]
+mod primary;
 #[path = "sidecar_tests.rs"]
 mod sidecar;
 #[path = "silent_tests.rs"]

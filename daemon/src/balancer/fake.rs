@@ -155,6 +155,7 @@ pub(super) fn table(version: u64, endpoints: &str) -> Table {
         outlier_detection: false,
         expects_endpoint: false,
         opens_on_request: false,
+        follows_primary: false,
         accept_proxy: Vec::new(),
         endpoints: endpoints.split_whitespace().map(endpoint).collect(),
         tls: None,

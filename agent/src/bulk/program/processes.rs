@@ -59,7 +59,7 @@ pub(super) fn growth(before: &Processes, now: &Processes) -> u64 {
 
 /// Ends children before their parents. One signal to all would leave orphans to the container's first process, and
 /// PostgreSQL takes a killed orphan for a crash: it drops all clients.
-pub(super) async fn end(exec: &Exec<'_>, root: u32) {
+pub(crate) async fn end(exec: &Exec<'_>, root: u32) {
     let mut old = Processes::new();
     for round in 0..16 {
         let mut found = list(exec, root).await;

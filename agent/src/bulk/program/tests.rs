@@ -24,7 +24,7 @@ impl ExecProcess for Local {
     }
 }
 
-fn local(command: ExecCommand) -> BoxFuture<'static, Result<Execution, RuntimeError>> {
+pub(crate) fn local(command: ExecCommand) -> BoxFuture<'static, Result<Execution, RuntimeError>> {
     let mut words = command.words.into_iter();
     let mut child = Command::new(words.next().unwrap());
     child.args(words).process_group(0).stdin(Stdio::piped());

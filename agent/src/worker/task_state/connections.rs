@@ -10,6 +10,7 @@ use crate::network::listening::{Listening, Place, Subject};
 use crate::network::reach::Target;
 use crate::network::{OwnTask, chosen_name_servers};
 use crate::runtime::Container;
+use crate::worker::LocalClaim;
 
 impl Entry {
     /// Returns the address at which the task accepts connections: `None` if it accepts none, `Some(None)` if it uses
@@ -55,6 +56,8 @@ impl Entry {
             networks: task.networks.clone(),
             listening: self.listening().to_vec(),
             serving: self.serving().is_some(),
+            primary_claim: LocalClaim::resolve(self.local_claim(), self.serving())
+                .map(|local| local.claim),
             has_role: task.spec.aws_roles().next().is_some(),
             name_servers: task.spec.container().map_or_else(Vec::new, |container| {
                 chosen_name_servers(&container.engine.dns)

@@ -151,6 +151,7 @@ impl Entry {
         let before = self.status.container.take();
         let before = before.filter(|before| before.id == container.id && container.is_running());
         let same_run = before.as_ref().filter(|before| before.pid == container.pid);
+        let primary_claim = same_run.and_then(|before| before.primary_claim);
         let unbound = match same_run {
             Some(before) => before.unbound.clone(),
             None => self.udp_to_await(&container),
@@ -167,7 +168,7 @@ impl Entry {
             exit_code: exit_code(&container),
             address: container.address,
             ejected,
-            primary_claim: None,
+            primary_claim,
             listening,
             unbound,
             image_volumes: container.image_volumes.clone(),

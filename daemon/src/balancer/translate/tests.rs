@@ -37,6 +37,7 @@ fn tables_are_translated() {
         outlier_detection: false,
         expects_endpoint: false,
         opens_on_request: false,
+        follows_primary: false,
         options: PortOptions {
             accept_proxy: vec!["10.0.0.0/8".parse().unwrap()],
             ..PortOptions::default()

@@ -35,6 +35,7 @@ fn task(number: u8, on: u128, state: NetworkTaskState, listening: &[u16]) -> Net
 fn own(number: u8, serving: bool, listening: &[u16]) -> (TaskId, OwnTask) {
     let task = OwnTask {
         has_role: false,
+        primary_claim: None,
         networks: vec![TaskNetwork {
             id: network(),
             name: "default".to_owned(),
