@@ -13,7 +13,7 @@ use std::{
     collections::{BTreeMap, HashMap},
     net::{IpAddr, SocketAddr},
     os::fd::OwnedFd,
-    sync::Arc,
+    sync::{Arc, atomic::Ordering},
 };
 
 use tokio::{
@@ -28,7 +28,7 @@ use crate::{
     engine::Workers,
     event::Event,
     https::Https,
-    port::{Endpoint, Port},
+    port::{Endpoint, Port, fence_removed},
     settings::Settings,
     shared::Shared,
     status::{
@@ -294,6 +294,10 @@ impl Balancer {
         self.hosts.take_over(&table, &self.shared, &self.weak);
         let closes_ports = self.close_unlisted(&table);
         self.update(&table);
+        if fence_removed(&self.removed, table.listeners.iter()) {
+            // The engines read this with the snapshot below.
+            self.shared.fencings.fetch_add(1, Ordering::SeqCst);
+        }
         self.set_splits(&table);
         self.version = table.version;
         // A balancer that shuts down still learns which endpoints drain:

@@ -18,7 +18,7 @@ pub use crate::extension::Failure;
 use crate::{
     connection::{MAX_TRIES, Moved},
     health::Outcome,
-    port::{self, Endpoint, Port, Presence, Wait, find_removed},
+    port::{self, Endpoint, Port, Presence, Wait, fence_removed, find_removed},
     probe::Probing,
     select::EndpointKey,
     shared::Shared,
@@ -132,8 +132,9 @@ impl Chooser {
             .iter()
             .filter(|(listen, _)| !after.contains_key(listen));
         dropped.extend(gone.flat_map(|(_, known)| known.port.clear()));
-        services.ports.store(Arc::new(after));
         removed.extend(dropped.into_iter().filter(|endpoint| endpoint.active() > 0));
+        fence_removed(&removed, after.values().map(|known| &*known.listener));
+        services.ports.store(Arc::new(after));
     }
 
     /// Begins to connect a client. Returns `None` if no service has this address.
@@ -280,6 +281,12 @@ impl Lease {
         self.counted.endpoint().address
     }
 
+    /// Waits until the connection must be reset, because the endpoint is not the
+    /// [primary](Listener::follows_primary). Poll the future from one task only.
+    pub fn until_fenced(&self) -> impl Future<Output = ()> {
+        self.counted.endpoint().fence.until_raised()
+    }
+
     /// Counts bytes.
     pub fn count_moved(&self, to_endpoint: u64, to_client: u64) {
         self.counted.count_moved(Moved {
@@ -371,6 +378,7 @@ mod tests {
             prefer_local: false,
             expects_endpoint: false,
             opens_on_request: false,
+            follows_primary: false,
             accept_proxy: Vec::new(),
             endpoints: vec![table::Endpoint {
                 id: id.to_owned(),

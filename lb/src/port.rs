@@ -7,6 +7,7 @@
 
 mod affinity;
 mod endpoint;
+mod fence;
 mod finished;
 mod outcome;
 mod outliers;
@@ -34,6 +35,7 @@ use arc_swap::{ArcSwap, Guard};
 pub(crate) use self::{
     affinity::{Affinity, Visitor},
     endpoint::{Endpoint, Lease, find_removed},
+    fence::fence_removed,
     finished::{Finished, OpenRequestKey},
     outcome::{RequestEvent, RequestOutcome, SentRequest, UploadProgress, UploadState},
     split::Splits,
@@ -170,6 +172,7 @@ impl Port {
                     silent: false,
                     avoided: None,
                 });
+            tracked.endpoint.note_listing(listener, listed);
             tracked.weight = listed.weight;
             tracked.local = listed.local;
             tracked.proxy_protocol = listed.proxy_protocol;
@@ -283,7 +286,7 @@ impl Port {
             && outcome != Outcome::Unanswered
         {
             host.note_answer();
-            if outcome == Outcome::Connected && !endpoint.is_private {
+            if outcome == Outcome::Connected && !endpoint.is_private() {
                 host.note_connected();
             }
         }

@@ -35,6 +35,8 @@ pub(crate) struct Shared {
     pub(crate) events: Hub,
     /// A host has not answered, so others may be lost as well.
     pub(crate) unanswered: Notify,
+    /// The number of tables that have fenced an endpoint of a published port.
+    pub(crate) fencings: AtomicU64,
     /// Limits the number of client connections.
     pub(crate) room: Arc<Room>,
     /// Limits the memory for bytes in transit.
@@ -80,6 +82,7 @@ impl Shared {
             timeouts,
             events: Hub::new(),
             unanswered: Notify::new(),
+            fencings: AtomicU64::new(0),
             room: Arc::new(Room::new(default_connections)),
             budget: Arc::new(Budget::new(defaults.buffered())),
             sources: Arc::new(Sources::new(defaults.per_source)),
@@ -151,7 +154,7 @@ impl Shared {
     /// Connects through the extension if the endpoint's host does not accept direct connections. Returns
     /// `None` if the caller must connect to the endpoint's address.
     pub(crate) fn bypass_for(&self, endpoint: &Endpoint) -> Option<Connecting> {
-        if endpoint.is_private {
+        if endpoint.is_private() {
             let host = endpoint.host();
             let connecting =
                 host.and_then(|it| self.bypass(&it.id, &endpoint.id, endpoint.address));
@@ -177,7 +180,7 @@ impl Shared {
 
     /// Where the datagrams for an endpoint go; `None` if it is private and the extension cannot reach it.
     pub(crate) fn datagrams_for(&self, endpoint: &Endpoint) -> Option<SocketAddr> {
-        if !endpoint.is_private {
+        if !endpoint.is_private() {
             return Some(endpoint.address);
         }
         let extension = self.extension.get()?.upgrade()?;

@@ -129,6 +129,10 @@ pub struct Listener {
     /// endpoint, and no probe of a host connects to the port.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub opens_on_request: bool,
+    /// Whether the only endpoint is the primary of its `service`. Connections to an endpoint are then reset once no
+    /// listener of that service lists it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub follows_primary: bool,
     /// Clients from these networks must send a PROXY header with the original
     /// client's address. A header from any other client is treated as data.
     #[serde(default)]
@@ -466,6 +470,7 @@ mod tests {
             prefer_local: false,
             expects_endpoint: false,
             opens_on_request: false,
+            follows_primary: false,
             accept_proxy: Vec::new(),
             endpoints,
             tls: None,

@@ -32,6 +32,7 @@
 //! | rolling update | flows move to other tasks; answers that take less than 2 s arrive |
 //! | a task does not listen | ICMP says so. The endpoint is ejected for 2 s, and the flow's first datagram goes to another one. |
 //! | a host is lost | its flows are retired within half a second after its probes have failed |
+//! | the primary changes | the flows of the former one end at once, and its answers are dropped |
 //! | too many flows | a new flow replaces those that were silent for longest, single datagrams first |
 //! | the balancer is replaced | the old process stops reading, and the new one gets the sockets of its flows before the first table. Flows with a branch, and all of version 0.3, are retired instead. |
 //! | the new process fails | the old one reads again after 3 s, without the flows |

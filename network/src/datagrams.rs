@@ -104,7 +104,9 @@ impl Datagrams {
             }
             Ok((_, Target::Credentials(_))) => {}
             Ok((client, Target::Service(_))) => self.serve_service(client, destination, payload),
-            Ok((client, Target::Task { node, end })) => self.forward(client, &node, end, payload),
+            Ok((client, Target::Task { node, end })) => {
+                self.forward(Kind::Datagram, client, &node, end, payload)
+            }
             Err(denied) => tracing::debug!(%source, %destination, %denied, "datagram denied"),
         }
     }
@@ -129,14 +131,18 @@ impl Datagrams {
             Some(route) if route.node == index.table().node => {
                 self.send(route.source, route.task.address, payload);
             }
-            Some(route) => self.forward(client, &route.node, route.task, payload),
+            Some(route) => {
+                let primary = index.primary(*service.ip());
+                let kind = primary.map_or(Kind::Datagram, |_| Kind::PrimaryDatagram);
+                self.forward(kind, client, &route.node, route.task, payload);
+            }
         }
     }
 
     /// Sends a datagram to a task on another node.
-    fn forward(&self, source: End, node: &str, destination: End, payload: &[u8]) {
+    fn forward(&self, kind: Kind, source: End, node: &str, destination: End, payload: &[u8]) {
         let request = Request {
-            kind: Kind::Datagram,
+            kind,
             version: self.tables.current().table().version,
             source,
             destination,

@@ -1,5 +1,7 @@
 //! Serves the relays of other nodes: connects to containers of this host on their behalf.
 
+mod primary;
+
 use std::collections::HashMap;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -7,6 +9,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
+use futures_util::future::OptionFuture;
 use rustls::ServerConfig;
 use swarmlet_proto::identity::{IdentityError, PeerIdentity};
 use tokio::io::AsyncWriteExt as _;
@@ -25,6 +28,7 @@ use crate::link::{self, MAX_IDLE_TIME, Stream};
 use crate::socket;
 use crate::tables::Tables;
 use crate::wire::{Answer, GREETING, Kind, Request, WireError};
+use primary::Fence;
 
 /// For the handshake of another relay.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -139,10 +143,15 @@ impl Inbound {
         };
         loop {
             let next = Box::pin(self.next_connection(&peer, &mut stream, &mut stranger));
-            let Some(mut socket) = next.await? else {
+            let Some((mut socket, fence)) = next.await? else {
                 return Ok(());
             };
-            let ended = carry(&mut socket, &mut *stream, |_, _| {}).await;
+            let ended = tokio::select! {
+                biased;
+                // The other relay takes a closed link for a reset.
+                Some(()) = OptionFuture::from(fence) => Err(io::ErrorKind::ConnectionAborted.into()),
+                ended = carry(&mut socket, &mut *stream, |_, _| {}) => ended,
+            };
             if !matches!(ended, Ok(Ended::Closed)) {
                 socket::reset(socket);
             }
@@ -185,7 +194,7 @@ impl Inbound {
         peer: &str,
         stream: &mut Stream,
         stranger: &mut Option<OwnedSemaphorePermit>,
-    ) -> Result<Option<TcpStream>, WireError> {
+    ) -> Result<Option<(TcpStream, Option<Fence>)>, WireError> {
         loop {
             let patience = match stranger {
                 Some(_) => HANDSHAKE_TIMEOUT,
@@ -198,22 +207,26 @@ impl Inbound {
                 Some(Err(_)) | None => return Ok(None),
             };
             match request.kind {
-                Kind::Datagram => {
+                Kind::Datagram | Kind::PrimaryDatagram => {
                     if self.deliver(peer, &request, stream).await? {
                         *stranger = None;
                     }
                 }
-                Kind::Connect | Kind::Probe | Kind::Published | Kind::Tunnel => {
+                Kind::Connect
+                | Kind::PrimaryConnect
+                | Kind::Probe
+                | Kind::Published
+                | Kind::Tunnel => {
                     match self.judge(peer, &request).await {
-                        Ok(destination) if request.kind == Kind::Tunnel => {
+                        Ok((destination, fence)) if request.kind == Kind::Tunnel => {
                             *stranger = None;
-                            Box::pin(self.serve_tunnel(destination, stream)).await?;
+                            Box::pin(self.serve_tunnel(destination, fence, stream)).await?;
                             return Ok(None);
                         }
-                        Ok(destination) => {
+                        Ok((destination, fence)) => {
                             *stranger = None;
                             if let Some(socket) = answer(&request, destination, stream).await? {
-                                return Ok(Some(socket));
+                                return Ok(Some((socket, fence)));
                             }
                         }
                         Err(denied) => {
@@ -236,14 +249,19 @@ impl Inbound {
 
     /// Judges a request, and returns where to connect to. If the other relay has a newer table, this one
     /// may know the tasks in a moment.
-    async fn judge(&self, peer: &str, request: &Request) -> Result<SocketAddr, Denied> {
+    async fn judge(
+        &self,
+        peer: &str,
+        request: &Request,
+    ) -> Result<(SocketAddr, Option<Fence>), Denied> {
         let mut changes = self.tables.changes();
         let deadline = Instant::now() + TABLE_TIMEOUT;
         loop {
             let index = self.tables.current();
             let judged = permit(&index, peer, request);
-            // Published ports follow the balancer, which may have the same table a little later.
-            let is_final = !matches!(request.kind, Kind::Published | Kind::Tunnel)
+            let judged = judged.map(|to| (to, primary::fence(&self.tables, &index, request)));
+            // Published ports follow the balancer, and primaries their check. Both change within one version.
+            let is_final = matches!(request.kind, Kind::Connect | Kind::Probe)
                 && index.table().version >= request.version;
             if judged.is_ok() || is_final {
                 return judged;
@@ -266,9 +284,9 @@ impl Inbound {
         let mut buffer = Buffer::take(Size::Large);
         let len = Request::read_datagram(stream, &mut buffer).await?;
         let (source, destination) = (&request.source, &request.destination);
-        let judged = judge::incoming(&self.tables.current(), peer, source, destination);
+        let judged = permit(&self.tables.current(), peer, request);
         match &judged {
-            Ok(()) => {
+            Ok(_) => {
                 let (source, destination) = (source.address, destination.address);
                 self.datagrams.deliver(source, destination, &buffer[..len]);
             }
@@ -277,13 +295,22 @@ impl Inbound {
         Ok(judged.is_ok())
     }
 
-    /// Serves a tunnel until it is closed, or until another process takes over: the dialler then opens a new one.
-    async fn serve_tunnel(&self, task: SocketAddr, stream: &mut Stream) -> Result<(), WireError> {
+    /// Serves a tunnel until it is closed or fenced, or until another process takes over: the dialler then opens a new one.
+    async fn serve_tunnel(
+        &self,
+        task: SocketAddr,
+        fence: Option<Fence>,
+        stream: &mut Stream,
+    ) -> Result<(), WireError> {
         Answer::Connected.write(stream).await?;
         let served = self
             .retired
             .run_until_cancelled(crate::tunnel::deliver(stream, task));
-        Ok(served.await.unwrap_or(Ok(()))?)
+        tokio::select! {
+            biased;
+            Some(()) = OptionFuture::from(fence) => Ok(()),
+            served = served => Ok(served.unwrap_or(Ok(()))?),
+        }
     }
 }
 
@@ -296,7 +323,7 @@ async fn answer(
     let connected = if request.kind == Kind::Probe {
         socket::probe(destination).await.map(|()| None)
     } else {
-        let source = (request.kind == Kind::Connect).then_some(request.source.address);
+        let source = (request.kind != Kind::Published).then_some(request.source.address);
         socket::connect(source, destination).await.map(Some)
     };
     let (answer, socket) = match connected {
@@ -310,6 +337,9 @@ async fn answer(
 /// Judges a request by a table. Returns where to connect to.
 fn permit(index: &Index, peer: &str, request: &Request) -> Result<SocketAddr, Denied> {
     let (source, destination) = (&request.source, &request.destination);
+    if !primary::admits(index, request) {
+        return Err(Denied::Destination);
+    }
     if matches!(request.kind, Kind::Published | Kind::Tunnel) {
         let task_port = destination.address.port();
         if index.is_udp(task_port) != (request.kind == Kind::Tunnel) {

@@ -1,12 +1,12 @@
 //! A table with its lookups: who has an address, and what a name means.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr};
 
 use swarmlet_bpf::{Open, Protocol};
 
 use crate::judge::End;
-use crate::table::{Network, Service, Table, Task};
+use crate::table::{Network, Primary, Published, Service, Table, Task};
 
 /// A table that can be searched by address and by name.
 #[derive(Debug, Default)]
@@ -207,11 +207,19 @@ impl Index {
         published.is_some_and(|published| published.is_udp)
     }
 
-    /// Where the task of this node accepts connections to its published port.
-    pub(crate) fn published(&self, task: &str, task_port: u16) -> Option<SocketAddr> {
+    /// The primary of the service that has this address, or whose task has it; `None` if the service follows none.
+    pub(crate) fn primary(&self, address: Ipv4Addr) -> Option<&Primary> {
+        match self.holder(address)?.1 {
+            Holder::Service(service) | Holder::Task(service, _) => service.primary.as_ref(),
+            Holder::Resolver | Holder::Bridge => None,
+        }
+    }
+
+    /// A published port of a task of this node.
+    pub(crate) fn published(&self, task: &str, task_port: u16) -> Option<&Published> {
         let position = *self.published.get(&task_port)?;
         let published = self.table.published.get(position)?;
-        (published.task == task).then_some(published.address)
+        (published.task == task).then_some(published)
     }
 
     /// A task of this node in the same network as another task.

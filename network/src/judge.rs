@@ -138,7 +138,10 @@ pub fn published(
     if !index.table().peers.iter().any(|known| known.node == peer) {
         return Err(Denied::Source);
     }
-    index.published(task, task_port).ok_or(Denied::Destination)
+    let published = index
+        .published(task, task_port)
+        .ok_or(Denied::Destination)?;
+    Ok(published.address)
 }
 
 /// Whether a new connection must be refused with a reset, because the kernel drops it: this host

@@ -90,6 +90,8 @@
 //!   and a PROXY header if it expects one.
 //! - No byte of the client is consumed before a task has accepted the connection. A failed attempt can therefore be
 //!   repeated with another task.
+//! - The address of a service with a primary leads to no other task. Both relays must take the task for the primary, and
+//!   either one resets the connection once it is not (`inbound/primary.rs`, `lb/src/port/fence.rs`).
 //! - An end is passed on as an end, and a reset as a reset.
 //!
 //! # Failures
@@ -101,6 +103,7 @@
 //! | relay crashes | its connections are reset. New ones wait in the queue until the daemon has started another relay. |
 //! | update of a service's only task | it drains, except for idle connections (`outbound/activity.rs`). Its ports stay open, and new connections wait for the successor like clients of published ports. |
 //! | no task of a service is healthy yet | its address leads to the starting tasks. After a healthy task, it does so only for starting clients (`outbound/peers.rs`), and for all after 30 s. |
+//! | a service has no primary | the ports of its members stay open on its address, and new connections wait |
 //! | a port is open, and no table lists it | the connection takes a probe longer (`refusals/late.rs`) |
 //! | engine restarts | containers keep their addresses. With live-restore, their connections continue. |
 //! | `docker system prune` | the agent creates the network again before it starts a task |

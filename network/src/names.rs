@@ -9,8 +9,10 @@
 //! |---|---|
 //! | a service | its address |
 //! | the asker's own service | its tasks, as under Compose; the asker is first until it is ready and listens |
+//! | a service with a primary | its address, even for its own tasks |
 //! | `SERVICE.NETWORK` | the service's address, also for its own tasks |
 //! | `tasks.SERVICE` | the ready tasks, then those that await their health |
+//! | `tasks.SERVICE` with a primary, while no task is ready | those that await their health, then the unhealthy ones |
 //! | a service without an address, a host name | the ready tasks; for peers, then those that await their health |
 //!
 //! A peer is a task of the same service, or one that awaits its health. If a row has no task, it means the tasks that are
@@ -130,7 +132,11 @@ impl Asker<'_> {
                 return None;
             }
             let is_plain = of_tasks.is_none() && !reading.is_qualified;
-            if is_plain && let Some(own) = self.own_service(&services) {
+            let has_primary = services.iter().any(|service| service.primary.is_some());
+            if is_plain
+                && !has_primary
+                && let Some(own) = self.own_service(&services)
+            {
                 return Some(own);
             }
             let (mut best, mut starting) = (Vec::new(), Vec::new());
@@ -141,6 +147,14 @@ impl Asker<'_> {
                 }
                 let tasks: Vec<_> = service.tasks.iter().collect();
                 let (first, second) = running(&tasks);
+                // A new member may need an unhealthy one to become healthy, and the reverse.
+                if service.primary.is_some()
+                    && tasks.iter().all(|task| task.state != TaskState::Ready)
+                {
+                    starting.extend(addresses(&tasks, |task| {
+                        task.state == TaskState::Starting && !first.contains(&task.address)
+                    }));
+                }
                 best.extend(first);
                 if of_tasks.is_some() || self.is_peer_of(service) {
                     starting.extend(second);

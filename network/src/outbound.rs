@@ -10,6 +10,7 @@ use std::os::fd::AsFd as _;
 use std::pin::Pin;
 use std::sync::Arc;
 
+use futures_util::future::OptionFuture;
 use swarmlet_lb::choice::{Attempt, Chooser, Failure, Lease, Probe};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -125,7 +126,9 @@ impl Outbound {
                 }
             },
             Target::Task { node, end } => {
-                let link = self.connect_remote(&source, &node, end).await;
+                let link = self
+                    .connect_remote(Kind::Connect, &source, &node, end)
+                    .await;
                 link.ok().map(|link| (Path::Remote(link), None))
             }
             Target::Credentials(directory) => {
@@ -192,7 +195,13 @@ impl Outbound {
         port: u16,
     ) -> Option<(Path, Lease)> {
         while let Some(lease) = attempt.choose() {
-            match self.connect(source, &lease, port).await {
+            let connected = tokio::select! {
+                biased;
+                // The host of a former primary may be lost, and its successor serves already.
+                () = lease.until_fenced() => Err(Failure::Local),
+                connected = self.connect(source, &lease, port) => connected,
+            };
+            match connected {
                 Ok(path) => {
                     attempt.connected(&lease);
                     return Some((path, lease));
@@ -222,19 +231,28 @@ impl Outbound {
         })
     }
 
+    /// Connects a client of a service's address to one of its tasks.
     async fn connect_task(&self, source: &End, task: &Task, end: End) -> Result<Path, Failure> {
-        let is_local = task.node == self.tables.current().table().node;
-        if is_local {
+        let index = self.tables.current();
+        if task.node == index.table().node {
             let server = socket::connect(None, end.address.into()).await;
             server.map(Path::Local)
         } else {
-            let link = self.connect_remote(source, &task.node, end).await;
+            let primary = index.primary(task.address);
+            let kind = primary.map_or(Kind::Connect, |_| Kind::PrimaryConnect);
+            let link = self.connect_remote(kind, source, &task.node, end).await;
             link.map(Path::Remote)
         }
     }
 
-    async fn connect_remote(&self, source: &End, node: &str, to: End) -> Result<Link, Failure> {
-        accepted(self.ask(Kind::Connect, source.clone(), node, to).await?)
+    async fn connect_remote(
+        &self,
+        kind: Kind,
+        source: &End,
+        node: &str,
+        to: End,
+    ) -> Result<Link, Failure> {
+        accepted(self.ask(kind, source.clone(), node, to).await?)
     }
 
     async fn ask(
@@ -358,6 +376,7 @@ async fn serve(
         };
         tokio::select! {
             biased;
+            Some(()) = OptionFuture::from(lease.map(Lease::until_fenced)) => Err(io::ErrorKind::ConnectionAborted.into()),
             outcome = connected.path.carry(&mut connected.client, moved) => outcome,
             never = activity.watch() => match never {},
         }
@@ -418,6 +437,6 @@ mod tests {
         let size = size(|outbound, client, source, permit| {
             serve(Box::pin(outbound.open(client, source)), permit)
         });
-        assert!(size <= 896, "{size}");
+        assert!(size <= 1024, "{size}");
     }
 }

@@ -504,6 +504,7 @@ pub fn listeners_of(service: &table::Service, node: &str) -> impl Iterator<Item 
             // The daemon closes the port if no task is expected.
             expects_endpoint: service.ports.contains(&port),
             opens_on_request: port == ALL_PORTS,
+            follows_primary: service.primary.is_some(),
             accept_proxy: Vec::new(),
             endpoints: endpoints(service, node, port),
             tls: None,
@@ -519,9 +520,10 @@ fn endpoints(service: &table::Service, node: &str, port: u16) -> Vec<Endpoint> {
         .filter(|task| port == ALL_PORTS || task.listens_on(port));
     listening
         .filter_map(|task| {
-            let state = match task.state {
+            let state = match &service.primary {
                 _ if service.sends_to(task) => EndpointState::Ready,
-                TaskState::Draining => EndpointState::Draining,
+                Some(primary) if primary.keeps(&task.id) => EndpointState::Draining,
+                None if task.state == TaskState::Draining => EndpointState::Draining,
                 _ => return None,
             };
             Some(Endpoint {

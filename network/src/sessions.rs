@@ -210,7 +210,11 @@ fn is_usable(index: &Index, route: &Route) -> bool {
     let end = &route.task;
     match index.holder(*end.address.ip()) {
         Some((_, Holder::Task(service, task))) => {
-            task.id == end.task && (route.is_branch || service.sends_to(task))
+            let keeps_branch = service
+                .primary
+                .iter()
+                .all(|primary| primary.keeps(&task.id));
+            task.id == end.task && ((route.is_branch && keeps_branch) || service.sends_to(task))
         }
         _ => false,
     }
@@ -231,7 +235,7 @@ fn choose<'a>(service: &'a Service, node: &str, turn: usize) -> Option<&'a Task>
 mod tests {
     use super::*;
     use crate::example;
-    use crate::table::TaskState;
+    use crate::table::{Primary, TaskState};
 
     const CLIENT: &str = "10.208.0.20:999";
     const OTHER: &str = "10.208.0.31:999";
@@ -278,6 +282,24 @@ mod tests {
         assert_eq!(send(sessions, &index, CLIENT, later), remote);
         assert_eq!(sessions.current.answers.len(), 1);
         assert_eq!(sessions.previous.answers.len(), 0);
+    }
+
+    #[test]
+    fn sessions_and_their_branches_leave_a_former_primary() {
+        let index = |primary| {
+            let mut table = example::table("a");
+            table.networks[0].services[0].primary = Some(primary);
+            Index::new(table)
+        };
+        let (mut sessions, now) = (Sessions::default(), Instant::now());
+        for id in ["db2", "db1"] {
+            let serving = index(Primary::Serving(id.to_owned()));
+            let route = sessions.route(&serving, ends(CLIENT), now).unwrap();
+            assert_eq!(route.task.task, id);
+            let socket = SocketAddrV4::new(*route.task.address.ip(), 4000);
+            let branch = sessions.answered(socket, route.source, now).unwrap();
+            assert_eq!(sessions.route(&index(Primary::Vacant), branch, now), None);
+        }
     }
 
     #[test]

@@ -57,6 +57,9 @@ pub struct Published {
     /// Whether the port takes datagrams instead of connections.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_udp: bool,
+    /// Present if the task is the primary of its service.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub primary: Option<Primary>,
 }
 
 /// The relay of another node.
@@ -116,8 +119,23 @@ pub struct Service {
     /// Whether tasks that await their health get the connections to the service's address, because none is ready.
     #[serde(default)]
     pub uses_starting: bool,
+    /// Present if the service's address leads only to a primary, regardless of the states of the tasks.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub primary: Option<Primary>,
     /// The service's tasks that have an address in this network.
     pub tasks: Vec<Task>,
+}
+
+/// The primary of a service, with the id of its task.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Primary {
+    /// No task has connections through the service, and new clients wait.
+    Vacant,
+    /// The task gets all connections.
+    Serving(String),
+    /// The task keeps its connections, and new clients wait.
+    Unconfirmed(String),
 }
 
 /// A task in one of its networks.
@@ -225,7 +243,24 @@ impl Service {
     /// Whether one of its tasks gets new connections through the service's address.
     #[must_use]
     pub fn sends_to(&self, task: &Task) -> bool {
-        task.state == TaskState::Ready || (self.uses_starting && task.awaits_health())
+        match &self.primary {
+            Some(primary) => primary.admits(&task.id),
+            None => task.state == TaskState::Ready || (self.uses_starting && task.awaits_health()),
+        }
+    }
+}
+
+impl Primary {
+    /// Whether the task gets new connections.
+    #[must_use]
+    pub fn admits(&self, task: &str) -> bool {
+        matches!(self, Self::Serving(id) if id == task)
+    }
+
+    /// Whether the task keeps the connections that it has.
+    #[must_use]
+    pub fn keeps(&self, task: &str) -> bool {
+        matches!(self, Self::Serving(id) | Self::Unconfirmed(id) if id == task)
     }
 }
 

@@ -45,6 +45,10 @@ pub(crate) enum Kind {
     Published,
     /// The same for a published UDP port. After the answer, the link is a [`tunnel`](crate::tunnel) until it is closed.
     Tunnel,
+    /// Like `Connect`, through the address of a service with a primary. The acceptor's table must name that primary too.
+    PrimaryConnect,
+    /// Like `Datagram`, with the condition of `PrimaryConnect`.
+    PrimaryDatagram,
 }
 
 /// Asks the acceptor to connect to one of its containers.
@@ -132,6 +136,8 @@ impl Request {
             Kind::Probe => 3,
             Kind::Published => 4,
             Kind::Tunnel => 5,
+            Kind::PrimaryConnect => 6,
+            Kind::PrimaryDatagram => 7,
         });
         bytes.extend(self.version.to_be_bytes());
         for end in [&self.source, &self.destination] {
@@ -154,6 +160,8 @@ impl Request {
             3 => Kind::Probe,
             4 => Kind::Published,
             5 => Kind::Tunnel,
+            6 => Kind::PrimaryConnect,
+            7 => Kind::PrimaryDatagram,
             _ => return Err(WireError::Unknown("kind of request")),
         };
         let (version, ends) = rest
@@ -243,6 +251,8 @@ mod tests {
             Kind::Probe,
             Kind::Published,
             Kind::Tunnel,
+            Kind::PrimaryConnect,
+            Kind::PrimaryDatagram,
         ];
         (
             (prop::sample::select(kinds.to_vec()), any::<u64>()),
@@ -268,7 +278,7 @@ mod tests {
         }
 
         #[test]
-        fn any_bytes_are_a_request_or_an_error(bytes in any::<[u8; REQUEST_LEN]>(), kind in 0..5_u8) {
+        fn any_bytes_are_a_request_or_an_error(bytes in any::<[u8; REQUEST_LEN]>(), kind in 0..9_u8) {
             let mut bytes = bytes;
             bytes[0] = kind;
             if let Ok(request) = Request::decode(&bytes) {

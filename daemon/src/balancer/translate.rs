@@ -15,7 +15,7 @@ use swarmlet_kernel_path::Key;
 use swarmlet_lb::proxy;
 use swarmlet_lb::status::{self, Summary};
 use swarmlet_lb::table::{self, Credential, Endpoint, EndpointState, Host, Listener, Table};
-use swarmlet_network::table::Published;
+use swarmlet_network::table::{Primary, Published};
 
 use super::splits;
 use crate::kernel_path::{Port, Ports};
@@ -94,6 +94,7 @@ fn listener(
         outlier_detection: listener.outlier_detection,
         expects_endpoint: listener.expects_endpoint,
         opens_on_request: listener.opens_on_request,
+        follows_primary: listener.follows_primary,
         accept_proxy: accept_proxy.to_vec(),
         endpoints: endpoints.collect(),
         tls: tls.as_ref().map(|tls| table::Tls {
@@ -165,6 +166,13 @@ pub(super) fn published(table: &RoutedTable) -> Vec<Published> {
             task: endpoint.task.to_string(),
             address: endpoint.address,
             is_udp,
+            primary: listener.follows_primary.then(|| {
+                if endpoint.draining {
+                    Primary::Unconfirmed(endpoint.task.to_string())
+                } else {
+                    Primary::Serving(endpoint.task.to_string())
+                }
+            }),
         })
     });
     // A port of a task can be published more than once.

@@ -59,6 +59,8 @@ pub(super) enum Hold {
     Protocol,
     #[error("a canary or blue-green update compares the traffic of two versions")]
     Release,
+    #[error("the service follows a primary")]
+    Primary,
     #[error("the balancer does not listen on the port")]
     Unbound,
     #[error("the port has no IPv4 address that other hosts can reach")]
@@ -261,6 +263,10 @@ impl Planner<'_> {
             let id = endpoint.id.clone();
             place.map(|place| Target { id, place })
         };
+        if listener.follows_primary {
+            // These connections are older than the setting, and no failover would reset them.
+            self.planned.plan.fenced.extend_from_slice(&fronts);
+        }
         for address in &fronts {
             self.planned.plan.fronts.push(Front {
                 address: address.clone(),
@@ -316,6 +322,7 @@ fn needs_process(listener: &Listener, compared: &BTreeSet<String>) -> Option<Hol
         // Without turns, and after the last refusal, the host's stack gets the connection.
         expects_endpoint: _,
         opens_on_request: _,
+        follows_primary,
         accept_proxy,
         endpoints,
         tls,
@@ -326,6 +333,7 @@ fn needs_process(listener: &Listener, compared: &BTreeSet<String>) -> Option<Hol
         .filter(|it| it.state == EndpointState::Ready);
     let has_header = !accept_proxy.is_empty() || ready.any(|it| it.proxy_protocol.is_some());
     let holds = [
+        (*follows_primary, Hold::Primary),
         (*policy != Policy::RoundRobin, Hold::Policy),
         (*prefer_local, Hold::PreferLocal),
         (

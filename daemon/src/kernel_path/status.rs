@@ -48,7 +48,12 @@ impl Cause {
                 "run the service only on nodes with the Docker runtime and an advertised IPv4 address"
             }
             Self::Hold(
-                Hold::Protocol | Hold::Release | Hold::OtherHost | Hold::Unbound | Hold::Starting,
+                Hold::Protocol
+                | Hold::Release
+                | Hold::Primary
+                | Hold::OtherHost
+                | Hold::Unbound
+                | Hold::Starting,
             )
             | Self::Withdrawn => "",
             Self::Obstacle(Obstacle::Unanswered(_)) => {

@@ -1,7 +1,7 @@
 //! Translates the cluster's table for the relay and the kernel, because these do not know the model.
 //!
 //! For this node's own tasks, the agent is more recent than the table: a container that has just been
-//! created may be missing in the table, and one that has ended may still be in it.
+//! created may be missing in the table, and one that has ended may still be in it. A primary may have failed its check.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
@@ -9,11 +9,16 @@ use std::time::{Duration, Instant};
 
 use swarmlet_agent::network::{NodeNetworks, OwnTask, bridge, interface};
 use swarmlet_core::endpoints::{NetworkService, NetworkTable, NetworkTask, NetworkTaskState};
-use swarmlet_core::model::{Cidr, Forward, LbPolicy, NetworkId, ServiceId, TaskNetwork};
+use swarmlet_core::model::{
+    Cidr, Forward, LbPolicy, NetworkId, PrimaryClaim, ServiceId, TaskNetwork,
+};
+use swarmlet_core::primary::PrimaryRoute;
 use swarmlet_lb::Timeouts;
 use swarmlet_lb::table::Policy;
 use swarmlet_network::kernel::{Bridge, Wanted};
-use swarmlet_network::table::{Identity, Network, Peer, Range, Service, Table, Task, TaskState};
+use swarmlet_network::table::{
+    Identity, Network, Peer, Primary, Range, Service, Table, Task, TaskState,
+};
 
 /// How long a port stays open after the last ready task has closed it. Clients of a service whose
 /// only task is being replaced wait for the successor instead of being refused.
@@ -89,9 +94,11 @@ impl Translator {
                 let services = network.services.iter().map(|service| {
                     let tasks = tasks(networks, service);
                     let key = (network.id.clone(), service.id.clone());
-                    let open = open_ports(service, &tasks, before.get(&key), now);
+                    let primary = primary(networks, service);
+                    let open = open_ports(service, &tasks, primary.as_ref(), before.get(&key), now);
                     let ports = open.keys().copied().collect();
                     let mut translated = translate_service(service, ports, tasks);
+                    translated.primary = primary;
                     translated.weights = weights(networks, service);
                     let later = use_starting(&mut translated, &open, now);
                     self.next_start = self.next_start.into_iter().chain(later).min();
@@ -138,15 +145,40 @@ fn name_servers(networks: &NodeNetworks) -> BTreeMap<String, Vec<IpAddr>> {
         .collect()
 }
 
+/// The table's primary. If it runs on this node, its newest claim can take connections away from it.
+fn primary(networks: &NodeNetworks, service: &NetworkService) -> Option<Primary> {
+    let (id, is_serving) = match service.primary.as_ref()? {
+        PrimaryRoute::Vacant => return Some(Primary::Vacant),
+        PrimaryRoute::Serving(id) => (id, true),
+        PrimaryRoute::Unconfirmed(id) => (id, false),
+    };
+    let claim = match service.tasks.iter().find(|task| task.id == *id) {
+        Some(task) if task.node != networks.node => Some(PrimaryClaim::Passes),
+        _ => networks.own.get(id).and_then(|own| own.primary_claim),
+    };
+    Some(match claim {
+        Some(PrimaryClaim::Passes) if is_serving => Primary::Serving(id.to_string()),
+        Some(PrimaryClaim::Passes | PrimaryClaim::Unanswered) => {
+            Primary::Unconfirmed(id.to_string())
+        }
+        Some(PrimaryClaim::Fails) | None => Primary::Vacant,
+    })
+}
+
 /// The open ports of a service: those on which a ready task listens, and for a while those that a
-/// successor is expected to open.
+/// successor is expected to open. While a primary is missing, any member may be that successor.
 fn open_ports(
     service: &NetworkService,
     tasks: &[Task],
+    primary: Option<&Primary>,
     before: Option<&Ports>,
     now: Instant,
 ) -> Ports {
-    let ready = tasks.iter().filter(|task| task.state == TaskState::Ready);
+    let ready = tasks.iter().filter(|task| match primary {
+        None => task.state == TaskState::Ready,
+        Some(Primary::Serving(id)) => task.id == *id,
+        Some(Primary::Vacant | Primary::Unconfirmed(_)) => true,
+    });
     let listening = ready.flat_map(|task| &task.listening);
     let mut open: Ports = listening.map(|&port| (port, None)).collect();
     let is_listed = || tasks.iter().any(|task| task.state != TaskState::Draining);
@@ -167,7 +199,10 @@ fn open_ports(
 /// served.
 fn use_starting(service: &mut Service, open: &Ports, now: Instant) -> Option<Instant> {
     let tasks = || service.tasks.iter();
-    if tasks().any(|task| task.state == TaskState::Ready) || !tasks().any(Task::awaits_health) {
+    if service.primary.is_some()
+        || tasks().any(|task| task.state == TaskState::Ready)
+        || !tasks().any(Task::awaits_health)
+    {
         return None;
     }
     let served_until = open.values().flatten().max();
@@ -211,6 +246,7 @@ fn translate_service(service: &NetworkService, ports: Vec<u16>, tasks: Vec<Task>
         outlier_detection: service.outlier_detection,
         ports,
         uses_starting: false,
+        primary: None,
         weights: BTreeMap::new(),
         tasks,
     }
@@ -295,6 +331,7 @@ fn add_unlisted(translated: &mut Vec<Network>, networks: &NodeNetworks) {
                 outlier_detection: false,
                 ports: Vec::new(),
                 uses_starting: false,
+                primary: None,
                 weights: BTreeMap::new(),
                 tasks: vec![Task {
                     id: id.to_string(),

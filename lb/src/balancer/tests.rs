@@ -38,6 +38,7 @@ async fn a_socket_handed_over_serves_an_address_of_another_machine() {
         prefer_local: false,
         expects_endpoint: false,
         opens_on_request: false,
+        follows_primary: false,
         accept_proxy: Vec::new(),
         endpoints: Vec::new(),
         tls: None,

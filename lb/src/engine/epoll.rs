@@ -17,7 +17,11 @@ mod round;
 mod slot;
 mod tools;
 
-use std::{io, sync::Arc, time::Duration};
+use std::{
+    io,
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 
 use rustix::{buffer::spare_capacity, event::Timespec, io::Errno};
 
@@ -45,6 +49,9 @@ pub(crate) struct Epoll {
     slots: Slab<Slot>,
     acceptor: Acceptor,
     tools: Tools,
+    /// The value of `Shared::fencings` at the last snapshot.
+    fencings: u64,
+    has_new_fences: bool,
 }
 
 impl Engine for Epoll {
@@ -62,6 +69,8 @@ impl Engine for Epoll {
             slots: Slab::new(),
             acceptor: Acceptor::default(),
             tools: Tools::new(context, epoll),
+            fencings: 0,
+            has_new_fences: false,
         })
     }
 
@@ -89,6 +98,10 @@ impl Engine for Epoll {
                 if self.handle(event).is_break() {
                     return;
                 }
+            }
+            // Not within the batch, where a new attempt would get the events of the abandoned one.
+            if std::mem::take(&mut self.has_new_fences) {
+                self.leave_fenced();
             }
             self.fire_timers(&mut fired);
             self.resume();
@@ -135,6 +148,8 @@ impl Epoll {
             }
         }
         if let Some(snapshot) = post.snapshot {
+            let fencings = self.tools.shared().fencings.load(Ordering::SeqCst);
+            self.has_new_fences |= std::mem::replace(&mut self.fencings, fencings) != fencings;
             let mut last = Vec::new();
             self.acceptor.take_over(&snapshot, &self.tools, &mut last);
             for arrival in last {
@@ -227,6 +242,19 @@ impl Epoll {
             };
             if let Some(slot) = self.slots.get_mut(key) {
                 slot.note_timer(&self.tools);
+            }
+            self.drive(key);
+        }
+    }
+
+    /// Takes all connections away from fenced endpoints.
+    fn leave_fenced(&mut self) {
+        let mut fenced = Vec::new();
+        self.slots
+            .for_each(|key, slot| fenced.extend(slot.is_fenced().then_some(key)));
+        for key in fenced {
+            if let Some(slot) = self.slots.get_mut(key) {
+                slot.note_fence(&self.tools);
             }
             self.drive(key);
         }

@@ -32,6 +32,7 @@ fn listening(shared: &Shared, endpoint: SocketAddr) -> (Arc<Listening>, SocketAd
         prefer_local: false,
         expects_endpoint: false,
         opens_on_request: false,
+        follows_primary: false,
         accept_proxy: Vec::new(),
         endpoints: vec![table::Endpoint {
             id: "a".to_owned(),

@@ -98,7 +98,12 @@ impl<'a> Dial<'a> {
         let key = lease.endpoint().key;
         let bypass = self.shared.bypass_for(lease.endpoint());
         let way = bypass.as_ref().map_or(Way::Direct, |_| Way::Other);
-        match self.open(lease, bypass).await {
+        let opened = tokio::select! {
+            biased;
+            () = lease.endpoint().fence.until_raised() => Err(Failure::Local.into()),
+            opened = self.open(lease, bypass) => opened,
+        };
+        match opened {
             Ok(wire) => {
                 lease.count_connected();
                 // A successful connect never starts a prober.
@@ -132,6 +137,6 @@ impl<'a> Dial<'a> {
         options.map_err(ConnectError::Local)?;
         let greeted = socket.write_all(&self.greeting(lease)).await;
         greeted.map_err(ConnectError::Unreachable)?;
-        Ok(Wire::new(socket))
+        Ok(Wire::to_endpoint(socket, lease.endpoint()))
     }
 }

@@ -44,8 +44,9 @@ pub(super) async fn relay(
 ) -> End {
     let wires = [client, endpoint];
     let copied = tokio::select! {
-        copied = copy_bidirectional_with_sizes(&mut near, &mut far, BUFFER_LEN, BUFFER_LEN) => copied,
+        biased;
         () = until_lost(&wires, worker) => return End::Reset,
+        copied = copy_bidirectional_with_sizes(&mut near, &mut far, BUFFER_LEN, BUFFER_LEN) => copied,
     };
     if let Err(error) = copied {
         tracing::debug!(%error, "connection failed");

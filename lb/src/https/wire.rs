@@ -10,6 +10,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use futures_util::future::OptionFuture;
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
     net::TcpStream,
@@ -19,7 +20,7 @@ use tokio::{
 use super::{client::Client, lock, worker::Worker};
 use crate::{
     connection::{Finding, Moved},
-    port::{Lease, Presence},
+    port::{Endpoint, Lease, Presence},
     proxy::Addresses,
 };
 
@@ -42,6 +43,8 @@ pub(super) struct Wire(Arc<Mutex<State>>);
 /// The socket is dropped before the lease, whose end reports the endpoint as drained.
 struct State {
     socket: TcpStream,
+    /// `None` for the connection of a client.
+    endpoint: Option<Arc<Endpoint>>,
     /// The present user of a connection to an endpoint.
     user: Option<(Lease, Arc<Client>)>,
     put_back: Bytes,
@@ -58,6 +61,7 @@ impl Wire {
         let now = Instant::now();
         Self(Arc::new(Mutex::new(State {
             socket,
+            endpoint: None,
             user: None,
             put_back: Bytes::new(),
             active_at: now,
@@ -66,6 +70,13 @@ impl Wire {
             has_answered: false,
             is_half_closed: false,
         })))
+    }
+
+    /// A wire that is lost once its endpoint is fenced.
+    pub(super) fn to_endpoint(socket: TcpStream, endpoint: &Arc<Endpoint>) -> Self {
+        let wire = Self::new(socket);
+        lock(&wire.0).endpoint = Some(Arc::clone(endpoint));
+        wire
     }
 
     pub(super) fn addresses(&self) -> io::Result<Addresses> {
@@ -150,8 +161,22 @@ impl Wire {
     }
 }
 
-/// Waits until the peer of a wire is dead, or all wires together exceed a silence limit.
+/// Waits until the peer of a wire is dead or fenced, or all wires together exceed a silence limit.
 pub(super) async fn until_lost(wires: &[&Wire], worker: &Worker) {
+    let endpoint = wires.iter().find_map(|wire| lock(&wire.0).endpoint.clone());
+    let fenced = OptionFuture::from(
+        endpoint
+            .as_ref()
+            .map(|endpoint| endpoint.fence.until_raised()),
+    );
+    tokio::select! {
+        biased;
+        Some(()) = fenced => {}
+        () = until_dead_or_silent(wires, worker) => {}
+    }
+}
+
+async fn until_dead_or_silent(wires: &[&Wire], worker: &Worker) {
     let limits = || {
         let silence = worker.shared.silence();
         [silence.idle_ms, silence.half_closed_ms]

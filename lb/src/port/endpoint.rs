@@ -14,6 +14,7 @@ use arc_swap::ArcSwapOption;
 use super::{
     Port,
     affinity::alias,
+    fence::Fence,
     finished::Results,
     outliers::Progress,
     persistence::Persistence,
@@ -76,8 +77,8 @@ pub(crate) struct Endpoint {
     pub(super) alias: u64,
     pub(crate) persistence: Persistence,
     pub(crate) address: SocketAddr,
-    /// Only the extension reaches it, so its connects say nothing about the direct way to its host.
-    pub(crate) is_private: bool,
+    is_private: AtomicBool,
+    pub(crate) fence: Fence,
     pub(crate) counters: Counters,
     pub(super) results: Results,
     /// Present while its traffic is compared with that of other endpoints.
@@ -111,7 +112,8 @@ impl Endpoint {
             alias: alias(&listed.id),
             persistence: Persistence::default(),
             address: listed.address,
-            is_private: listed.is_private,
+            is_private: AtomicBool::new(listed.is_private),
+            fence: Fence::default(),
             counters: Counters::default(),
             results: Results::default(),
             membership: ArcSwapOption::empty(),
@@ -123,6 +125,17 @@ impl Endpoint {
             idle: AtomicU64::new(0),
             events,
         }
+    }
+
+    /// Applies the settings that change when a service starts or stops following a primary.
+    pub(super) fn note_listing(&self, listener: &table::Listener, listed: &table::Endpoint) {
+        self.is_private.store(listed.is_private, Ordering::Relaxed);
+        self.fence.note_listener(listener);
+    }
+
+    /// Whether only the extension reaches it. Its connects then say nothing about the direct way to its host.
+    pub(crate) fn is_private(&self) -> bool {
+        self.is_private.load(Ordering::Relaxed)
     }
 
     pub(super) fn membership(&self) -> Option<Arc<Membership>> {
@@ -187,7 +200,7 @@ impl Endpoint {
                 id: self.id.clone(),
                 address: self.address,
                 greeting,
-                is_private: self.is_private,
+                is_private: self.is_private(),
             };
             host.doubt(endpoint, begun);
         }
@@ -247,7 +260,10 @@ pub(crate) fn find_removed(
     listed: &table::Endpoint,
 ) -> Option<Arc<Endpoint>> {
     let found = removed.iter().position(|endpoint| {
-        endpoint.listen == listen && endpoint.id == listed.id && endpoint.address == listed.address
+        endpoint.listen == listen
+            && endpoint.id == listed.id
+            && endpoint.address == listed.address
+            && !endpoint.fence.is_raised()
     })?;
     Some(removed.swap_remove(found))
 }

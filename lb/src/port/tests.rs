@@ -72,6 +72,7 @@ fn listener(endpoints: Vec<table::Endpoint>) -> Listener {
         prefer_local: false,
         expects_endpoint: false,
         opens_on_request: false,
+        follows_primary: false,
         accept_proxy: Vec::new(),
         endpoints,
         tls: None,

@@ -343,6 +343,7 @@ fn listener(raw: &Spanned<RawListener>) -> Listener {
         outlier_detection: raw.outlier_detection.unwrap_or(true),
         expects_endpoint: false,
         opens_on_request: false,
+        follows_primary: false,
         accept_proxy: raw.accept_proxy.clone(),
         endpoints: raw
             .endpoints

@@ -109,13 +109,13 @@ impl Forwarder {
     }
 
     /// Reads from exactly these sockets. The flows of other sockets end, because they would keep their ports bound.
+    /// So do those of fenced endpoints.
     pub(super) fn listen(&mut self, sockets: Vec<Arc<Listening>>) {
         let listed: HashMap<_, _> = sockets.into_iter().map(|one| (one.id, one)).collect();
         let closed = self.unwatch(|id| !listed.contains_key(&id));
-        if !closed.is_empty() {
-            self.flows
-                .remove_if(|flow| closed.contains(&flow.client.published.id));
-        }
+        self.flows.remove_if(|flow| {
+            closed.contains(&flow.client.published.id) || flow.lease.endpoint().fence.is_raised()
+        });
         for (id, published) in listed {
             if self.published.contains_key(&id) {
                 continue;
@@ -299,7 +299,7 @@ impl Forwarder {
             Err(error) => {
                 tracing::debug!(port = %port.listen(), %error, "cannot open a flow");
                 lease.count_failure();
-                if lease.endpoint().is_private {
+                if lease.endpoint().is_private() {
                     self.eject(&port, lease.endpoint().key);
                 }
                 return port.count_unserved();
@@ -444,7 +444,7 @@ impl Flow {
     ) -> Option<usize> {
         let endpoint = self.lease.endpoint();
         if self.branch.as_ref().is_none_or(|(task, _)| *task != from) {
-            if !self.may_branch || endpoint.is_private || from.ip() != endpoint.address.ip() {
+            if !self.may_branch || endpoint.is_private() || from.ip() != endpoint.address.ip() {
                 return None;
             }
             let branch = socket::connect(self.client.ends).ok()?;

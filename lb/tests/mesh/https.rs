@@ -7,6 +7,7 @@ mod limits;
 mod logins;
 mod outcomes;
 mod outliers;
+mod primary;
 mod protocols;
 mod requests;
 mod routes;

@@ -19,6 +19,7 @@ mod lifecycle;
 mod local;
 mod policies;
 mod ports;
+mod primary;
 mod proxy;
 mod settings;
 mod streams;

@@ -318,3 +318,21 @@ async fn a_taken_port_is_reported_and_a_removed_one_is_free_at_once() {
     UdpSocket::bind((own_ip(), port)).await.unwrap();
     mesh.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_former_primary_answers_no_client() {
+    let mut mesh = Mesh::start().await;
+    let (port, former, b) = (own_port(), bound().await, Echo::start("b").await);
+    let following = |primary: &Endpoint| Listener {
+        follows_primary: true,
+        ..udp(port, &[primary])
+    };
+    mesh.set(&[following(&ready("a", former.local_addr().unwrap()))])
+        .await;
+    let client = client((own_ip(), port)).await;
+    client.send(b"?").await.unwrap();
+    let (_, flow) = soon("the request", receive(&former)).await;
+    mesh.set(&[following(&b.endpoint)]).await;
+    former.send_to(b"stale", flow).await.unwrap();
+    assert_eq!(ask(&client, "?").await, "b?");
+}

@@ -191,6 +191,7 @@ pub(crate) fn listener(port: u16, endpoints: Vec<Endpoint>) -> Listener {
         prefer_local: false,
         expects_endpoint: false,
         opens_on_request: false,
+        follows_primary: false,
         accept_proxy: Vec::new(),
         endpoints,
         tls: None,

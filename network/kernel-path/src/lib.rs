@@ -37,7 +37,7 @@
 //!
 //! # Invariants
 //!
-//! - A connection belongs to one path from its handshake to its end. No plan ends it, not even an empty one.
+//! - A connection belongs to one path from its handshake to its end. A plan ends it only by [`Plan::fenced`].
 //! - Once `apply` has returned, no new connection goes to a target without a turn, and the next report counts every
 //!   connection that such a target has.
 //! - A front is carried only if all targets with a turn can be reached. Otherwise the round robin would be uneven.

@@ -152,7 +152,7 @@ impl KernelPath {
             if self
                 .plan
                 .as_ref()
-                .is_some_and(|old| old.peers != plan.peers)
+                .is_some_and(|old| old.peers != plan.peers || old.fenced != plan.fenced)
             {
                 self.next_sweep = now;
             }
@@ -404,6 +404,7 @@ impl KernelPath {
         let world = World {
             devices: &links.iter().map(|link| (link.index, *link)).collect(),
             keepalive_after: self.keepalive_after,
+            fenced: &self.fenced_targets(),
             lost: &self
                 .plan
                 .as_ref()
@@ -439,6 +440,19 @@ impl KernelPath {
             census.targets.retain(|target, _| is_kept(target));
         }
         Ok(())
+    }
+
+    /// The targets of fenced fronts. Labels also name those that have left the plan.
+    fn fenced_targets(&self) -> BTreeSet<u64> {
+        let Some(plan) = self.plan.as_ref().filter(|plan| !plan.fenced.is_empty()) else {
+            return BTreeSet::new();
+        };
+        let labels = self.store.labels.written().iter();
+        labels
+            .filter_map(|(&target, label)| {
+                plan.fenced.contains(&label.names()?.0).then_some(target)
+            })
+            .collect()
     }
 
     /// Detaches the program from former uplinks once they have no connections.

@@ -21,6 +21,8 @@ pub struct Plan {
     pub published: Vec<Published>,
     /// The addresses behind which the program balances.
     pub fronts: Vec<Front>,
+    /// The fronts whose connections are reset. They must have no turns.
+    pub fenced: Vec<FrontAddress>,
 }
 
 /// The secret with which the hosts of a cluster sign their options.

@@ -1,7 +1,7 @@
 //! Ends the connections whose end the program cannot see. It removes all others itself. Keeps idle ones known to
 //! the network.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::io;
 use std::net::{Ipv4Addr, SocketAddrV4};
 use std::time::Duration;
@@ -30,6 +30,8 @@ pub(crate) struct World<'a> {
     pub(crate) keepalive_after: Duration,
     /// With the time for which they have been silent.
     pub(crate) lost: &'a BTreeMap<Ipv4Addr, Duration>,
+    /// The targets that lose their connections.
+    pub(crate) fenced: &'a BTreeSet<u64>,
 }
 
 /// Returns the frames to inject.
@@ -140,6 +142,7 @@ fn is_dead(directions: [(&Tuple, &Flow); 2], world: &World<'_>, now: Ticks) -> b
     };
     // Keepalives count as packets of the target, so only the client shows whether it is still there.
     directions.iter().any(is_cut)
+        || world.fenced.contains(&a.target)
         || now.since(a.seen_at) > IDLE
         || now.since(a.seen_at).min(now.since(b.seen_at)) > limit
 }
@@ -214,6 +217,7 @@ mod tests {
         let world = World {
             devices: &devices.iter().map(|&it| (it, Link::default())).collect(),
             keepalive_after: KEEPALIVE_AFTER,
+            fenced: &BTreeSet::new(),
             lost: &lost
                 .iter()
                 .map(|&peer| (peer.into(), Duration::from_secs(30)))

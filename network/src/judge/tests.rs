@@ -91,6 +91,7 @@ fn connections_to_published_ports() {
     let mut table = example::table("b");
     table.published = vec![Published {
         is_udp: false,
+        primary: None,
         task_port: 20_000,
         task: "web2".to_owned(),
         address,

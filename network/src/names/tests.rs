@@ -279,3 +279,15 @@ fn the_own_stack_wins_over_a_foreign_one() {
     table.networks[0].services[1].tasks[0].identity = None;
     check(&table, WEB, "db.", "10.208.0.10");
 }
+
+#[test]
+fn members_reach_their_primary_by_the_service_name_and_each_other_while_none_is_healthy() {
+    let mut table = identified([Starting; 2], Ready);
+    let db = &mut table.networks[0].services[0];
+    db.primary = Some(crate::table::Primary::Vacant);
+    db.tasks[1].identity.as_mut().unwrap().awaits_health = false;
+    check(&table, DB, "db.", "10.208.0.10");
+    check(&table, DB, "db-alias.", "10.208.0.10");
+    check(&table, DB, "tasks.db.", "10.208.0.31 10.208.0.32");
+    check(&table, DB, "pg2.", "10.208.0.32");
+}

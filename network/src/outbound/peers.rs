@@ -1,6 +1,7 @@
 //! Lets starting tasks reach each other while other clients wait for a healthy successor. Pure.
 //!
 //! If all members of a database are replaced at once, each may need the others to become healthy.
+//! The address of a service with a primary makes no such exception: its members use their own names.
 
 use std::net::SocketAddrV4;
 
@@ -16,7 +17,7 @@ pub(super) fn starting(index: &Index, client: SocketAddrV4, to: SocketAddrV4) ->
     let (_, Holder::Service(service)) = index.holder(*to.ip())? else {
         return None;
     };
-    if service.tasks.iter().any(|task| service.sends_to(task)) {
+    if service.primary.is_some() || service.tasks.iter().any(|task| service.sends_to(task)) {
         return None;
     }
     let tasks = service.tasks.iter();
@@ -42,10 +43,15 @@ mod tests {
             for (task, state) in services[0].tasks.iter_mut().zip(servers) {
                 example::identify(task, state, 1, &[]);
             }
-            let index = Index::new(table);
+            let index = Index::new(table.clone());
             let to = SocketAddrV4::new([10, 208, 0, 10].into(), port);
             let found = starting(&index, "10.208.0.20:40000".parse().unwrap(), to);
             assert_eq!(found.map(|task| task.id.as_str()), expected);
+            table.networks[0].services[0].primary = Some(crate::table::Primary::Vacant);
+            assert_eq!(
+                starting(&Index::new(table), "10.208.0.20:40000".parse().unwrap(), to),
+                None
+            );
         };
         check(Starting, [Draining, Starting], 5432, Some("db2"));
         check(Starting, [Draining, Starting], 5433, None);

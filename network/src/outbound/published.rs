@@ -19,6 +19,7 @@
 //! `lb/src/balancer/way.rs` decides this for each host. `Extension::connect` is the balancer's interface to the relay.
 //!
 //! Private ports have no task port, so their connections always take this way, and their datagrams a [`tunnel`].
+//! So do those of a service with a primary, so that the primary's node can refuse and reset them (`inbound/primary.rs`).
 
 use std::collections::HashMap;
 use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};

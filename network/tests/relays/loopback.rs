@@ -5,6 +5,7 @@
 //! on the service's address.
 
 mod outliers;
+mod primary;
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -199,6 +200,7 @@ fn table(subnet: u8, port: u16, nodes: &[Node; 2]) -> Table {
         outlier_detection: false,
         stack: String::new(),
         uses_starting: false,
+        primary: None,
         weights: [].into(),
         ports: vec![port],
         tasks,
@@ -384,13 +386,17 @@ async fn a_host_that_does_not_answer_is_avoided_until_it_does() {
 
 /// The balancer of the first node has a port whose only task is on the second node. Direct connections
 /// to this task are refused, as by a firewall.
-async fn publish(cluster: &mut Cluster, direct: SocketAddr) -> SocketAddr {
+async fn publish(
+    cluster: &mut Cluster,
+    direct: SocketAddr,
+    edit: fn(&mut lb::Listener),
+) -> SocketAddr {
     let subnet = cluster.subnet;
     let free = std::net::TcpListener::bind((ip(subnet, 50), 0)).unwrap();
     let published = free.local_addr().unwrap();
     drop(free);
     let host = cluster.nodes[1].id.clone();
-    let listener = lb::Listener {
+    let mut listener = lb::Listener {
         listen: lb::ListenAddress {
             ip: Some(published.ip()),
             ..published.port().into()
@@ -401,6 +407,7 @@ async fn publish(cluster: &mut Cluster, direct: SocketAddr) -> SocketAddr {
         outlier_detection: false,
         expects_endpoint: false,
         opens_on_request: false,
+        follows_primary: false,
         accept_proxy: Vec::new(),
         endpoints: vec![lb::Endpoint {
             id: "db2".to_owned(),
@@ -416,6 +423,7 @@ async fn publish(cluster: &mut Cluster, direct: SocketAddr) -> SocketAddr {
         tls: None,
         route: None,
     };
+    edit(&mut listener);
     let probe = direct;
     let table = lb::Table {
         version: 1,
@@ -456,7 +464,7 @@ async fn reach_published(
 async fn published_ports_use_the_relays_while_task_ports_are_closed() {
     let mut cluster = Cluster::start(8).await;
     let direct = SocketAddr::from((ip(8, 40), 20_000));
-    let published = publish(&mut cluster, direct).await;
+    let published = publish(&mut cluster, direct, |_| {}).await;
     // The other relay does not connect to what its own balancer does not publish.
     let served = async { TcpStream::connect(published).await?.read(&mut [0]).await };
     let error = timeout(PATIENCE, served).await.unwrap().unwrap_err();
@@ -464,6 +472,7 @@ async fn published_ports_use_the_relays_while_task_ports_are_closed() {
 
     cluster.table.published = vec![Published {
         is_udp: false,
+        primary: None,
         task_port: direct.port(),
         task: "db2".to_owned(),
         address: (ip(8, 32), cluster.port).into(),

@@ -88,6 +88,7 @@ fn tables_are_translated() {
     // Relays carry no public UDP, and other nodes answer for their own tasks.
     let published = Published {
         is_udp: false,
+        primary: None,
         task_port: 20_001,
         task: task(1).to_string(),
         address: "10.0.0.1:20000".parse().unwrap(),

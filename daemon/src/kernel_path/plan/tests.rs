@@ -76,6 +76,7 @@ fn network(words: &str) -> table::Network {
             outlier_detection: false,
             ports: vec![8080],
             uses_starting: false,
+            primary: None,
             weights: [].into(),
             tasks: tasks(words).collect(),
         }],
@@ -212,6 +213,16 @@ fn a_port_is_taken_only_where_the_balancer_listens() {
         1,
         "other hosts still send"
     );
+}
+
+#[test]
+fn a_primary_has_no_connection_in_the_kernel() {
+    let mut tables = tables(7, Some("a1"), None);
+    assert_eq!(plan(&tables, &[]).plan.fenced, []);
+    ports(&mut tables).chosen[0].listener.follows_primary = true;
+    check(&tables, &[""], Some(Hold::Primary));
+    let plan = plan(&tables, &[]).plan;
+    assert_eq!(plan.fenced, [plan.fronts[0].address.clone()]);
 }
 
 #[test]

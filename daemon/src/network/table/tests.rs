@@ -271,3 +271,55 @@ fn only_chosen_name_servers_are_listed() {
     let expected = (id.to_string(), vec![server]);
     assert_eq!(table.name_servers, BTreeMap::from([expected]));
 }
+
+#[test]
+fn a_primary_needs_the_table_and_the_newest_claim_of_its_node() {
+    use PrimaryClaim::{Fails, Passes, Unanswered};
+    use PrimaryRoute::{Serving, Unconfirmed, Vacant};
+    let (id, name) = (TaskId::from_random, |number| {
+        TaskId::from_random(number).to_string()
+    });
+    let both = &[80, 81][..];
+    for (route, claim, expected, ports) in [
+        (
+            Serving(id(20)),
+            Some(Passes),
+            Primary::Serving(name(20)),
+            &[80][..],
+        ),
+        (
+            Serving(id(21)),
+            Some(Passes),
+            Primary::Serving(name(21)),
+            &[81],
+        ),
+        (
+            Serving(id(20)),
+            Some(Unanswered),
+            Primary::Unconfirmed(name(20)),
+            both,
+        ),
+        (
+            Unconfirmed(id(20)),
+            Some(Passes),
+            Primary::Unconfirmed(name(20)),
+            both,
+        ),
+        (Serving(id(20)), Some(Fails), Primary::Vacant, both),
+        (Serving(id(20)), None, Primary::Vacant, both),
+        (Vacant, Some(Passes), Primary::Vacant, both),
+    ] {
+        let mut own = own(20, false, &[80]);
+        own.1.primary_claim = claim;
+        let starting = |number, node| task(number, node, NetworkTaskState::Starting, &[81]);
+        let mut networks = networks(vec![starting(20, 1), starting(21, 2)], vec![own]);
+        Arc::make_mut(networks.table.as_mut().unwrap()).networks[0].services[0].primary =
+            Some(route);
+        let table = Translator::default().table(&networks, 0, Instant::now());
+        let service = &table.networks[0].services[0];
+        assert_eq!(
+            (&service.primary, &service.ports[..]),
+            (&Some(expected), ports)
+        );
+    }
+}

@@ -21,6 +21,7 @@ use crate::{
     access::{End, Entry},
     connection::{Connection, Event, Operation, Side},
     engine::{mailbox::Arrival, slab::Key},
+    extension::Failure,
     port::{Lease, Port, Wait},
     proxy::Addresses,
     room::Permit,
@@ -303,6 +304,20 @@ impl Slot {
             }
         }
         self.tell(Event::Failed(side), tools);
+    }
+
+    pub(super) fn is_fenced(&self) -> bool {
+        let lease = self.lease.as_ref();
+        lease.is_some_and(|lease| lease.endpoint().fence.is_raised())
+    }
+
+    /// Fails the connection, or only its attempt if no byte was forwarded yet.
+    pub(super) fn note_fence(&mut self, tools: &Tools) {
+        if self.machine.is_connecting() {
+            self.note_connect_error(Failure::Local.into(), tools);
+        } else {
+            self.tell(Event::Failed(Side::Endpoint), tools);
+        }
     }
 
     /// Records that the connection is about to be reset because of the bytes that it

@@ -48,6 +48,7 @@ impl Subject {
             prefer_local: false,
             expects_endpoint,
             opens_on_request: false,
+            follows_primary: false,
             accept_proxy: Vec::new(),
             endpoints: ready.iter().map(endpoint).collect(),
             tls: None,

@@ -63,6 +63,7 @@ fn plan(fronts: Vec<Front>) -> Plan {
             address: SocketAddrV4::new(LOCAL, 80),
         }],
         fronts,
+        fenced: Vec::new(),
     }
 }
 

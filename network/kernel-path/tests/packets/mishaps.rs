@@ -10,7 +10,7 @@ use swarmlet_kernel_path::Plan;
 use crate::network::{A2, B1, CLIENT, HOST1, HOST2, HOSTS, Machine, NOWHERE, ROUTER};
 use crate::sockets::{shares, wait_for};
 use crate::wire::{ACK, Capture, SYN, Segment, Sender};
-use crate::world::{OPEN, STACK, WAYS, Way, in_world};
+use crate::world::{OPEN, STACK, WAYS, Way, in_world, plan};
 
 /// How many packets the machine has put together from fragments.
 fn reassembled(machine: Machine) -> u64 {
@@ -133,6 +133,25 @@ fn connections_to_a_lost_host_are_reset() {
         for connection in connections {
             // The client only waits.
             wait_for(Some(ErrorKind::ConnectionReset), || connection.error());
+        }
+    });
+}
+
+#[test]
+fn only_the_connections_of_a_fenced_front_are_reset() {
+    in_world(|world| {
+        for (target, [fenced, other]) in [(B1, WAYS), (A2, [Way::Service, Way::Published])] {
+            world.serve_both(&[target]);
+            let (lost, kept) = (fenced.connect(), other.connect());
+            world.host1.apply(Plan {
+                fenced: vec![fenced.front(&[]).address],
+                ..plan(HOST1, WAYS.map(|way| way.front(&[])))
+            });
+            wait_for(Some(ErrorKind::ConnectionReset), || lost.error());
+            wait_for(u64::from(target == B1), || {
+                world.host2.report().totals.active
+            });
+            kept.ping();
         }
     });
 }

@@ -197,6 +197,7 @@ pub(crate) fn plan(host: Machine, fronts: impl Into<Vec<Front>>) -> Plan {
         containers: CONTAINERS.map(container).into(),
         published: own.map(published).collect(),
         fronts: fronts.into(),
+        fenced: Vec::new(),
     }
 }
 
