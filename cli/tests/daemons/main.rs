@@ -29,6 +29,7 @@ mod modes;
 mod notify;
 mod output;
 mod placement;
+mod primary_check;
 mod reach;
 mod remote;
 mod rewound;
