@@ -194,7 +194,10 @@ pub(super) fn slots(state: &State) -> Result<(), Violation> {
     }
     for listener in endpoints::derive(state).listeners {
         for endpoint in listener.endpoints {
-            let runs = |task: &Task| task.status.state == TaskState::Running && task.is_live();
+            let runs = |task: &Task| {
+                task.status.state == TaskState::Running
+                    || (listener.follows_primary && task.has_started())
+            };
             ensure(state.task(&endpoint.task).is_some_and(runs), || {
                 format!("the task of endpoint {} does not run", endpoint.task)
             })?;

@@ -7,6 +7,7 @@ use serde::Serialize;
 use super::id::{NodeId, ServiceId, TaskId};
 use super::invalid::{InvalidSpec, invalid};
 use super::mode::ServiceMode;
+use super::node::Node;
 use super::ports::PortMode;
 use super::service::{Service, ServiceSpec};
 use super::settings::{EndpointMode, PrimaryCheck, UpdateOrder};
@@ -194,6 +195,22 @@ impl Task {
 }
 
 impl Service {
+    /// Describes a [`Switchover`] that has failed.
+    #[must_use]
+    pub fn failed_takeover(&self) -> String {
+        let (name, slot) = (&self.spec.name, self.primary.slot);
+        format!(
+            "no other member took over from the primary {name}.{slot} within a minute, so it was started again"
+        )
+    }
+
+    /// As [`role_of`](Self::role_of), but a task whose node is not ready is not known to be a standby.
+    #[must_use]
+    pub fn shown_role(&self, task: &Task, node: Option<&Node>) -> Option<MemberRole> {
+        self.role_of(task)
+            .filter(|role| *role == MemberRole::Primary || node.is_none_or(Node::is_ready))
+    }
+
     /// The recorded role of one of its tasks; `None` if the service has no roles, or the task does not run.
     #[must_use]
     pub fn role_of(&self, task: &Task) -> Option<MemberRole> {
@@ -218,6 +235,12 @@ impl ServiceSpec {
     #[must_use]
     pub fn has_primary(&self) -> bool {
         !self.primary.is_empty()
+    }
+
+    /// Whether it has a primary check and several replicas.
+    #[must_use]
+    pub fn has_standbys(&self) -> bool {
+        self.has_primary() && self.mode.replicas() > Some(1)
     }
 
     pub(super) fn validate_primary(&self) -> Result<(), InvalidSpec> {

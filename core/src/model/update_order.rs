@@ -15,6 +15,7 @@ impl ServiceSpec {
         self.ports.iter().any(|port| port.options.can_share())
             && mounts.all(|mount| mount.read_only || mount.kind == MountKind::Tmpfs)
             && self.docker_form.is_empty()
+            && !self.has_primary()
     }
 }
 
@@ -58,7 +59,9 @@ impl Service {
             .as_deref()
             .into_iter()
             .chain([&self.spec]);
-        specs.any(|spec| spec.release.percent().is_some()) && self.spec.exclusive_data().is_none()
+        specs.any(|spec| spec.release.percent().is_some())
+            && self.spec.exclusive_data().is_none()
+            && !self.spec.has_primary()
     }
 
     fn rollback_order(&self) -> UpdateOrder {

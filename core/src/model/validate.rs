@@ -71,6 +71,7 @@ impl ServiceSpec {
     pub fn validate(&self) -> Result<(), InvalidSpec> {
         name(&self.name)?;
         mode(self.mode, &self.task)?;
+        self.validate_primary()?;
         if let Some(autoscale) = self.autoscale {
             autoscale.validate(self.mode)?;
             mode(
@@ -103,7 +104,6 @@ impl ServiceSpec {
         self.validate_engine_network()?;
         self.validate_backup_marks()?;
         self.validate_one_offs()?;
-        self.validate_primary()?;
         self.validate_release()?;
         for container in &self.task.containers {
             if let Some(check) = &container.check {

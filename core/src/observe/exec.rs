@@ -2,7 +2,8 @@
 
 use std::cmp::Reverse;
 
-use crate::model::{Node, NodeId, NodeState, OperationKind, Task, TaskState};
+use crate::model::{Node, NodeId, NodeState, OperationKind, Service, Task, TaskState};
+use crate::primary;
 use crate::state::State;
 
 /// The task for a command.
@@ -32,6 +33,9 @@ pub enum NoTask {
     /// None of several tasks runs.
     #[error("no task of {0} is running: see `swarmlet service ps {0}`")]
     NoneRunning(String),
+    /// The name of a service stands for its primary, and there is none.
+    #[error("service {0} has no primary: try again later, or name one of its tasks, such as {0}.1")]
+    NoPrimary(String),
     /// The only running tasks are on nodes that cannot be reached.
     #[error("task {task} cannot be reached: node {node} is not available ({state})")]
     Away {
@@ -58,6 +62,18 @@ pub enum NoTask {
         /// The volume.
         volume: String,
     },
+}
+
+/// The tasks that the name of a service stands for.
+///
+/// # Errors
+/// [`NoTask::NoPrimary`], because a standby would give other results.
+pub fn tasks_named_by<'a>(state: &'a State, service: &Service) -> Result<Vec<&'a Task>, NoTask> {
+    if !service.spec.has_standbys() {
+        return Ok(state.tasks_of(&service.id).collect());
+    }
+    let primary = primary::serving(state, service).map(|task| vec![task]);
+    primary.ok_or_else(|| NoTask::NoPrimary(service.spec.name.clone()))
 }
 
 /// Chooses one of the `named` tasks: one on the node `near` if there is one, and the lowest slot. Its container must

@@ -5,12 +5,17 @@ use std::collections::BTreeSet;
 use super::{Presence, hostnames, is_in_doubt, is_recorded, newer_host, presence};
 use crate::backup_schedule;
 use crate::model::{Node, NodeId, Returning, Volume};
+use crate::primary::is_replicated;
 use crate::rules::{AGREEING_STAMPS, is_in_force, stamps, volume::user};
 use crate::state::State;
 
 /// How to get a volume back from its backup; `None` if the cluster knows of none.
 #[must_use]
 pub fn backup_advice(state: &State, name: &str) -> Option<String> {
+    // A restore would take all members back to the time of the backup.
+    if is_replicated(state, name) {
+        return None;
+    }
     let command = format!("swarmlet volume restore {name}");
     if let Some(it) = returning(state, name) {
         return Some(format!("restore its backup with `{command} {}`", it.set));
@@ -82,6 +87,9 @@ pub(crate) fn remedy(state: &State, name: &str, other: Option<&str>) -> String {
              `swarmlet node rm --force {id}`{then}"
         );
     }
+    if backup.is_none() && is_replicated(state, name) {
+        return member_remedy(name, node);
+    }
     match (backup, other) {
         (Some(backup), Some(other)) => {
             format!("{backup}; to keep the data written after the backup, {other}")
@@ -89,6 +97,26 @@ pub(crate) fn remedy(state: &State, name: &str, other: Option<&str>) -> String {
         (Some(backup), None) => backup,
         (None, Some(other)) => other.to_owned(),
         (None, None) => format!("restore it with `swarmlet volume restore {name} FILE`"),
+    }
+}
+
+/// How a member of a service with a primary gets its data from the others. `node` is that of its volume.
+fn member_remedy(name: &str, node: Option<&Node>) -> String {
+    match node {
+        None => "the member starts elsewhere and copies the data once its service has a primary"
+            .to_owned(),
+        Some(node) if node.is_ready() => format!(
+            "to let the member copy the data from the primary again, run `swarmlet volume rm {name}`"
+        ),
+        Some(Node { id, manager, .. }) => {
+            let demotion = manager
+                .as_ref()
+                .map(|_| format!("run `swarmlet node demote {id}`; then "));
+            format!(
+                "the member continues when that node returns; to rebuild it from the primary on another node instead, {}run `swarmlet node rm {id}`",
+                demotion.unwrap_or_default()
+            )
+        }
     }
 }
 

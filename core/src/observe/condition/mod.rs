@@ -18,6 +18,7 @@ use std::fmt;
 use crate::model::{
     ContainerStatus, Node, NodeState, Service, Task, TaskState, Timestamp, UpdateState,
 };
+use crate::primary::{Vacancy, vacancy};
 use crate::safe_rollback;
 
 pub use counts::{Counts, at_once};
@@ -48,6 +49,8 @@ pub enum Word {
     Rejected,
     /// The tasks of a slot end again and again.
     CrashLoop,
+    /// The service has a primary check, and no task gets its traffic.
+    NoPrimary,
     /// No node can run a task.
     NoNode,
     /// A task is on a node that does not answer, and has no running replacement.
@@ -106,6 +109,7 @@ impl fmt::Display for Word {
             Self::Failed => "failed",
             Self::Rejected => "rejected",
             Self::CrashLoop => "crash-loop",
+            Self::NoPrimary => "no-primary",
             Self::NoNode => "no-node",
             Self::NodeLost => "node-lost",
             Self::Unhealthy => "unhealthy",
@@ -151,12 +155,15 @@ pub fn of<'a>(
     ServiceCondition {
         word,
         counts,
-        advice: advice(
-            word,
-            service,
-            &seen.tasks,
-            detail.as_deref().unwrap_or_default(),
-        ),
+        advice: match word {
+            Word::NoPrimary => seen.vacancy().map(|vacancy| vacancy.advice),
+            _ => advice(
+                word,
+                service,
+                &seen.tasks,
+                detail.as_deref().unwrap_or_default(),
+            ),
+        },
         detail: detail.filter(|detail| !detail.is_empty()),
     }
 }
@@ -174,6 +181,10 @@ impl Seen<'_> {
     fn lost_node(&self, task: &Task) -> Option<&Node> {
         let id = task.node.as_ref()?;
         self.lost.iter().copied().find(|node| node.id == *id)
+    }
+
+    fn vacancy(&self) -> Option<Vacancy> {
+        vacancy(self.service, &self.tasks, &self.lost, self.now)
     }
 
     /// The tasks that run or will run.
@@ -197,7 +208,13 @@ fn judge(seen: &Seen<'_>, counts: Counts) -> (Word, Option<String>) {
     let message = update.map(|update| update.message.clone());
     let outage = service.failed_requests.outage;
     let failing = outage.map(|outage| (Word::Failing, outage.to_string()));
-    let troubles = trouble::worst(seen).into_iter().chain(failing);
+    let vacant = seen
+        .vacancy()
+        .map(|vacancy| (Word::NoPrimary, vacancy.cause));
+    let troubles = trouble::worst(seen)
+        .into_iter()
+        .chain(failing)
+        .chain(vacant);
     let (trouble, cause) = troubles.min_by_key(|(word, _)| *word).unzip();
     let whole = match state {
         Some(UpdateState::Paused) => Some((Word::UpdatePaused, message.clone())),

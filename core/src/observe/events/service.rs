@@ -1,7 +1,9 @@
 //! What happens to services.
 
 use super::{Action, Draft};
-use crate::model::{ImageReference, ReleasePhase, Service, ServiceMode, UpdateState};
+use crate::model::{
+    ImageReference, PrimaryStatus, ReleasePhase, Service, ServiceMode, UpdateState,
+};
 
 pub(super) fn created(service: &Service) -> Draft {
     let draft = Draft::new(Action::Create).with("image", &image(service));
@@ -27,6 +29,11 @@ pub(super) fn changed(before: &Service, after: &Service) -> Option<Draft> {
             ["updatestate.old", "updatestate.new"],
             &update(before),
             &update(after),
+        )
+        .changed(
+            ["primary.old", "primary.new"],
+            &primary(before),
+            &primary(after),
         );
     let reason = reason(before, after);
     let is_news = !draft.details.is_empty() || !reason.is_empty() || before.spec != after.spec;
@@ -62,6 +69,9 @@ fn reason(before: &Service, after: &Service) -> String {
             );
         }
     }
+    if let Some(reason) = role_change(before, after) {
+        return reason;
+    }
     let text = match (before.rebalance, after.rebalance) {
         (None, Some(_)) => "rebalance started",
         (Some(_), None) => "rebalance ended",
@@ -72,6 +82,48 @@ fn reason(before: &Service, after: &Service) -> String {
         _ => "",
     };
     text.to_owned()
+}
+
+/// Empty while no task is the primary.
+fn primary(service: &Service) -> String {
+    let status = &service.primary;
+    let task = status
+        .task
+        .as_ref()
+        .filter(|_| status.vacant_since.is_none());
+    task.map(|_| format!("{}.{}", service.spec.name, status.slot))
+        .unwrap_or_default()
+}
+
+fn role_change(before: &Service, after: &Service) -> Option<String> {
+    let (old, new, name) = (&before.primary, &after.primary, &after.spec.name);
+    let has_failed = |status: &PrimaryStatus| status.switchover.iter().any(|wait| wait.has_failed);
+    let only_in = |one: &PrimaryStatus, other: &PrimaryStatus| {
+        let mut volumes = one.empty_volumes.iter();
+        volumes
+            .find(|volume| !other.empty_volumes.contains(volume))
+            .cloned()
+    };
+    new.task.as_ref()?;
+    Some(if old.task.is_some() && old.slot != new.slot {
+        let kind = if old.failover_at == new.failover_at {
+            "switchover"
+        } else {
+            "failover"
+        };
+        format!("{kind} from {name}.{} to {name}.{}", old.slot, new.slot)
+    } else if has_failed(new) && !has_failed(old) {
+        after.failed_takeover()
+    } else if new.vacant_since.is_some() && old.vacant_since.is_none() {
+        "clients wait for a primary".to_owned()
+    } else if let Some(volume) = only_in(new, old) {
+        format!("volume {volume} starts empty, and its member copies the data from the primary")
+    } else {
+        format!(
+            "the member with volume {} may become the primary",
+            only_in(old, new)?
+        )
+    })
 }
 
 fn phase(service: &Service) -> Option<ReleasePhase> {

@@ -14,6 +14,7 @@ mod data;
 mod inner_volumes;
 mod nodes;
 mod ports;
+mod primary;
 mod requests;
 mod services;
 #[cfg(test)]
@@ -32,6 +33,7 @@ pub(super) const DISK: &str = "disk-full";
 pub(super) const NODE_PROBLEM: &str = "node-problem";
 const DOWN: &str = "service-down";
 const FAILING: &str = "service-failing";
+const NO_PRIMARY: &str = "no-primary";
 const CERTIFICATE: &str = "certificate-failed";
 
 /// The subject of [`of_full_disks`]. That of a single disk has a host and a path.
@@ -86,6 +88,7 @@ pub fn all(state: &State, now: Timestamp) -> Vec<Finding> {
     for service in state.services().filter(|it| it.spec.one_off.is_none()) {
         found.extend(ports::closed(state, service, now));
         found.extend(services::find(state, service, now));
+        found.extend(primary::find(state, service, now));
         found.extend(requests::find(service));
         found.extend(requests::avoided(state, service));
         found.extend(ports::private(state, service));
@@ -105,7 +108,7 @@ pub fn all(state: &State, now: Timestamp) -> Vec<Finding> {
 /// Whether a notification of this kind is about an outage.
 #[must_use]
 pub fn is_outage_kind(kind: &str) -> bool {
-    [DOWN, FAILING].contains(&kind)
+    [DOWN, FAILING, NO_PRIMARY].contains(&kind)
 }
 
 impl FindingLevel {

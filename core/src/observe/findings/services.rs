@@ -47,12 +47,12 @@ pub(super) fn find(state: &State, service: &Service, now: Timestamp) -> Vec<Find
         one.text.insert_str(0, "no task runs for service ");
         let grace = if is_stuck { STUCK } else { STARTING };
         one = one.posted(DOWN, name, Some(since.after(grace)));
-    } else if is_stuck && !is_paused(word) && word != Word::Failing {
+    } else if is_stuck && !is_paused(word) && !matches!(word, Word::Failing | Word::NoPrimary) {
         one = one.posted(DEGRADED, name, Some(since.after(PARTLY)));
     }
     let is_shown_at_once = match word {
         // These have separate checks.
-        Word::NodeLost | Word::NotListening | Word::Failing => false,
+        Word::NodeLost | Word::NotListening | Word::Failing | Word::NoPrimary => false,
         Word::NoNode => !tasks().any(|task| barrier(state, task).is_some()),
         _ => is_stuck,
     };

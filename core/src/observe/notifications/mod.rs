@@ -48,7 +48,7 @@ use crate::events::Event;
 use crate::findings::{
     self, BACKUP, DISK, Finding, FindingLevel, JOB, NODE, NODE_PROBLEM, WHOLE_CLUSTER,
 };
-use crate::model::{Content, Incident, Notifier, OperationKind, Timestamp, cut};
+use crate::model::{Content, Incident, Notifier, OperationKind, Service, Timestamp, cut};
 use crate::rules::{RECOVERY, is_in_force};
 use crate::state::State;
 
@@ -56,6 +56,7 @@ use crate::state::State;
 const RESTORE: &str = "restore-failed";
 const MOVE: &str = "move-failed";
 const DEPLOYMENT: &str = "deployment-failed";
+const FAILOVER: &str = "failover";
 
 /// How long an object must stay well before the end of its first failure is told.
 const SETTLE: Duration = Duration::from_secs(10);
@@ -65,7 +66,7 @@ const POSTPONED: Timestamp = Timestamp(u64::MAX);
 pub const LOOK_BACK: Duration = Duration::from_secs(120);
 /// One cause has several effects within seconds. They share a message.
 const GATHER: Duration = Duration::from_secs(3);
-/// The quiet time of deployments and jobs. People start these, and wait for the result.
+/// The quiet time of deployments, jobs and failovers. People want to know about each of these.
 const SHORT_QUIET: Duration = Duration::from_secs(300);
 /// The quiet time of all other objects.
 const QUIET: Duration = Duration::from_secs(3600);
@@ -172,7 +173,21 @@ fn report(kind: &str, subject: &str, occurrence: impl ToString, text: String) ->
 pub fn observe(notifier: &mut Notifier, state: &State, events: &[Event], now: Timestamp) {
     let mut found = findings::all(state, now);
     found.extend(deployments::failed(state, events, notifier.since, now));
+    let since = notifier.since.max(now.before(QUIET));
+    found.extend(
+        state
+            .services()
+            .filter_map(|service| failover(service, since)),
+    );
     track(notifier, state, found, now);
+}
+
+/// The latest failover of a service, unless it was before `since`.
+fn failover(service: &Service, since: Timestamp) -> Option<Finding> {
+    let at = service.primary.failover_at.filter(|at| *at >= since)?;
+    let (name, slot) = (&service.spec.name, service.primary.slot);
+    let text = format!("service {name} had a failover: its primary is now {name}.{slot}");
+    Some(report(FAILOVER, name, at.0, text))
 }
 
 /// Records that writes have stopped or work again, in a record that has nothing else and never enters the log.
@@ -196,7 +211,7 @@ pub fn observe_writes(
 fn track(notifier: &mut Notifier, state: &State, mut found: Vec<Finding>, now: Timestamp) {
     notifier.incidents.retain_mut(|incident| {
         let lasts = found.iter().any(|it| sustains(it, incident));
-        let has_end = ![RESTORE, MOVE, DEPLOYMENT].contains(&&*incident.kind);
+        let has_end = ![RESTORE, MOVE, DEPLOYMENT, FAILOVER].contains(&&*incident.kind);
         if !lasts && has_end && !incident.occurrence.is_empty() {
             incident.occurrence.clear();
             // A manager of an earlier version would drop these fields.
@@ -340,7 +355,7 @@ pub fn end(notifier: &mut Notifier, sent: &Message, result: Result<(), String>, 
             incident.end_due_at.take_if(|_| ended.is_some());
             incident.due_at = now.after(match incident.kind.as_str() {
                 _ if ended.is_some() && incident.untold > 0 => GATHER,
-                DEPLOYMENT | JOB => SHORT_QUIET,
+                DEPLOYMENT | JOB | FAILOVER => SHORT_QUIET,
                 _ => QUIET,
             });
         }

@@ -7,8 +7,8 @@ use crate::apply::{Rejection, apply};
 use crate::changed::Changed;
 use crate::command::{Command, Proposal};
 use crate::model::{
-    JobAction, NodeState, ServiceId, Task, TaskId, TaskState, TaskStatus, Timestamp, UpdateConfig,
-    Version,
+    ContainerStatus, JobAction, NodeState, ServiceId, Task, TaskId, TaskState, TaskStatus,
+    Timestamp, UpdateConfig, Version,
 };
 use crate::round::{Heard, Rounds, next_deadline};
 use crate::state::State;
@@ -196,6 +196,8 @@ fn is_predicted(command: &Command) -> bool {
         Command::StepJob(step) => step.action == JobAction::End,
         // These follow from the silence of drivers and nodes, which only the copy has.
         Command::StepOperation(_) | Command::ReportProblems { .. } => false,
+        // A plan assumes that another member takes over.
+        Command::NotePrimary(note) => note.status.switchover.iter().all(|wait| !wait.has_failed),
         // The change was checked against the present nodes, networks, files and schema.
         Command::RemoveNode { .. }
         | Command::CreateNetwork { .. }
@@ -226,11 +228,17 @@ fn agent(state: &State, task: &Task) -> Option<Command> {
     if node.status.state != NodeState::Ready || task.status.state >= next {
         return None;
     }
+    let has_roles = state.service(&task.service)?.spec.has_primary();
     Some(Command::ReportTask {
         id: task.id.clone(),
         by: Some(node.id.clone()),
         status: Box::new(TaskStatus {
             state: next,
+            container: task
+                .status
+                .container
+                .clone()
+                .or_else(|| has_roles.then(ContainerStatus::default)),
             ..task.status.clone()
         }),
     })

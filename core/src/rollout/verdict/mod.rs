@@ -20,6 +20,7 @@
 //! | a port that answered before its update does not | the time in `orchestrator/kept_ports.rs` |
 //! | it publishes a port, and a task has exited with code 0 for good | all other tasks run or have ended |
 //! | it is `failing` at the end of an update or a deployment | the warm-up, see `requests.rs` |
+//! | a change leaves it without a primary | a minute, see `primary.rs` |
 //! | no task starts | the progress deadline of its updates |
 //! | it waits for a service that fails, or does not exist | at once |
 //! | one of its `pre_start` steps fails | at once |
@@ -32,6 +33,7 @@
 
 mod outlook;
 mod ports;
+mod primary;
 mod requests;
 mod steps;
 mod tally;
@@ -245,6 +247,7 @@ pub(crate) fn judge_alone(state: &State, id: &ServiceId, goal: &Goal, now: Times
             .extend(data_warnings::found_files(state, service, goal.since));
         let unproven = crate::release::warning(state, service).filter(|_| is_recent(ended, goal));
         report.warnings.extend(unproven);
+        report.warnings.extend(case.role_warnings());
     }
     if report.verdict == Verdict::Converged {
         requests::warn(service, &mut report);
@@ -458,7 +461,9 @@ impl Case<'_> {
                         .failure(format!("{dependency}, but {gate}"), None),
                 );
             }
-            if other.waiting || other.is_updating() {
+            let serves = other.spec.has_primary()
+                && scheduler::dependencies::check(self.state, dependency).is_ok();
+            if other.waiting || other.is_updating() || serves {
                 continue;
             }
             let tally = Tally::of(self.state, other, Aim::Tasks);
@@ -466,7 +471,8 @@ impl Case<'_> {
                 let reason = format!("{dependency}, but it has exited");
                 return Some(tally.failure(reason, tally.newest.first().copied()));
             }
-            if let Some(cause) = (Case { tally, ..*self }).failure() {
+            let case = Case { tally, ..*self };
+            if let Some(cause) = case.failure().or_else(|| case.lacks_primary()) {
                 return Some(cause);
             }
         }

@@ -83,7 +83,8 @@ impl Case<'_> {
                 )
             }),
         };
-        let doing = awaited_task(state, service);
+        let doing = crate::primary::update_wait(state, service, self.now);
+        let doing = doing.or_else(|| awaited_task(state, service));
         self.until(
             doing.as_deref().unwrap_or("watches its new tasks"),
             deadline,

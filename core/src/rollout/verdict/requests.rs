@@ -35,6 +35,9 @@ pub(crate) fn judge_requests(
     let first_runs = tasks.filter(|task| task.is_member() && task.restart.failures == 0);
     let last_start = first_runs.map(opened_at).fold(since, Timestamp::max);
     for report in reports {
+        if let Some(service) = service_of(report) {
+            super::primary::judge(state, service, report, (since, last_start), now);
+        }
         if let Some(service) = service_of(report)
             && let Some(problem) = problem(service).filter(|_| service.spec.release.fail_on_5xx())
         {

@@ -102,6 +102,10 @@ fn drained(
         return Some((Effect::Succeeded, decision::ended(task)));
     }
     let service = state.service(&task.service);
+    if service.is_some_and(|service| service.spec.has_primary()) {
+        let cause = "clients wait for a primary, so its connections are not awaited";
+        return Some((Effect::Stopped, cause.to_owned()));
+    }
     let drain = Drain {
         task: &task.id,
         since: draining.since,

@@ -50,7 +50,8 @@ use crate::command::Command;
 use crate::decision::{self, Decision, Effect};
 use crate::endpoints;
 use crate::model::{
-    Node, NodeId, NodeState, Service, ServiceMode, Task, TaskState, TaskStatus, Timestamp,
+    Node, NodeId, NodeState, Service, ServiceId, ServiceMode, Task, TaskState, TaskStatus,
+    Timestamp,
 };
 use crate::one_off;
 use crate::random::Random;
@@ -81,6 +82,7 @@ pub fn reconcile(state: &State, now: Timestamp, seed: u64) -> Vec<Decision> {
         random: Random::for_version(seed, state.version().0),
         decisions: Vec::new(),
         created: 0,
+        stopped_member: None,
     };
     for service in state.services() {
         if service.removing {
@@ -148,6 +150,8 @@ struct Pass<'a> {
     decisions: Vec<Decision>,
     /// Number of tasks that this pass has created.
     created: usize,
+    /// The service of the last primary or standby that this pass has stopped.
+    stopped_member: Option<ServiceId>,
 }
 
 impl Pass<'_> {
@@ -161,12 +165,22 @@ impl Pass<'_> {
             return;
         }
         let id = task.id.clone();
-        if endpoints::is_routable(self.state, task) {
+        let service = self.state.service(&task.service);
+        let has_role = service.is_some_and(|service| service.role_of(task).is_some());
+        if has_role {
+            self.stopped_member = Some(task.service.clone());
+        }
+        if has_role || endpoints::is_routable(self.state, task) {
             self.decide(Command::DrainTask { id }, Effect::Drained, cause);
         } else {
             let desired = TaskState::Shutdown;
             self.decide(Command::SetDesired { id, desired }, Effect::Stopped, cause);
         }
+    }
+
+    /// Whether the stop of a task must wait for the next pass, which sees that another member is no longer healthy.
+    fn is_second_stop(&self, task: &Task) -> bool {
+        task.has_started() && self.stopped_member.as_ref() == Some(&task.service)
     }
 
     /// Stops a task that its slot no longer needs. `stays` is the task that the slot keeps.

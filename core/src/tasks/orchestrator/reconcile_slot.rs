@@ -4,12 +4,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::slot::{self, Slot};
+use super::task_list::TaskList;
 use super::updater::{Phase, Rollout};
 use super::{OUTDATED, Pass, ports, reap, restart};
 use crate::command::Command;
 use crate::model::{NodeId, Service, Task, TaskState, UpdateOrder};
-use crate::notices;
 use crate::restart_policy::is_over;
+use crate::{notices, primary};
 
 /// What a service's slots need.
 pub(super) struct SlotPlan {
@@ -69,6 +70,12 @@ fn reconcile_slot(
     let (old, new) = slot.by_version(service);
     let stays = slot::best(&new).or(slot::best(&old));
     let outgoing = slot.outgoing(pass.state, service);
+    let may_stop = |task: &&Task| {
+        !service.spec.has_primary()
+            || (!pass.is_second_stop(task)
+                && primary::may_leave_node(pass.state, service, task, pass.now))
+    };
+    let outgoing: TaskList<'_> = outgoing.iter().copied().filter(may_stop).collect();
     for task in &outgoing {
         pass.give_up(service, task, stays);
     }
@@ -103,7 +110,12 @@ fn serve(pass: &mut Pass<'_>, slot: &Slot<'_>, stays: &Task, rollout: &Rollout) 
     let waits =
         rollout.waits && (slot.is_left_by_another(stays) || slot.displaced.iter().any(is_held));
     let has_writer = rollout.has_one_writer && slot.has_writer();
-    if stays.restart.not_before <= pass.now && !waits && !has_writer {
+    let awaits_takeover = || {
+        let mut service = pass.state.service(&stays.service).into_iter();
+        service.any(|service| primary::awaits_takeover(pass.state, service, stays.slot, pass.now))
+    };
+    let is_due = stays.desired < TaskState::Running && stays.restart.not_before <= pass.now;
+    if is_due && !waits && !has_writer && !awaits_takeover() {
         start(pass, stays);
     }
 }
@@ -180,7 +192,7 @@ fn swap(
     let takes_over = new.status.state == TaskState::Running && !is_doubtful;
     match rollout.phase {
         Phase::Active => {
-            if rollout.stop.contains(&number) {
+            if rollout.stop.contains(&number) && !pass.is_second_stop(old) {
                 pass.stop(old, OUTDATED);
             } else if is_second_writer(service, old, new) {
                 pass.stop(new, "the task that it replaces has not stopped yet");

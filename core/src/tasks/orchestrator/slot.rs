@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::task_list::TaskList;
 use crate::model::{Node, NodeId, NodeState, Service, ServiceId, Task, TaskState, Timestamp};
-use crate::scheduler::{is_displaced, is_evicted, start_obstacle};
+use crate::scheduler::{Displacement, displacement, is_displaced, is_evicted, start_obstacle};
 use crate::state::State;
 
 /// The tasks of a slot, grouped by their role.
@@ -126,7 +126,7 @@ impl<'a> Slot<'a> {
     fn succeeded_by(&self, state: &State, service: &Service, stays: &'a Task) -> TaskList<'a> {
         let is_next = || {
             stays.status.state >= TaskState::Ready
-                && service.has_one_writer()
+                && (service.has_one_writer() || service.spec.has_primary())
                 && start_obstacle(state, stays).is_none()
         };
         let takes_over =
@@ -143,11 +143,14 @@ impl<'a> Slot<'a> {
         let has_winner = self.displaced.iter().any(is_winner);
         // A task on a drained node continues for as long as no other node can run it. A constraint is strict: if
         // the node no longer meets it, the task ends even without a replacement. So does one whose volume is held.
+        // A member with standbys is not needed on a drained node.
+        let is_drained = |task| matches!(displacement(state, task), Some(Displacement::Drained(_)));
         let displaced = self.displaced.iter().copied();
         let relieved = displaced.filter(|task| {
             takes_over
                 || (has_winner && service.is_outdated(task))
                 || (nowhere && is_evicted(state, task))
+                || (nowhere && service.spec.has_standbys() && is_drained(task))
                 || state.hold_of(task).is_some()
         });
         // Tasks that serve are stopped last.

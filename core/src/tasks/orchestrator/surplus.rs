@@ -4,7 +4,7 @@
 //! others are removed one by one, from the fullest group of each
 //! placement preference, and within the group from the node with the most tasks of the service. Among equals, the
 //! highest number is removed. An even distribution therefore stays even. A service with the strategy `binpack`
-//! instead removes tasks from the node that has the fewest.
+//! instead removes tasks from the node that has the fewest. The slot of a primary is removed last.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -29,11 +29,15 @@ pub(super) fn slots(
     let placement = &service.spec.task.placement;
     let is_doubtful = |task: &Task| {
         let may_fail = service.is_held() || (service.is_updating() && task.restart.failures > 0);
-        may_fail && !slot::is_steady(service, task, now)
+        (may_fail && !slot::is_steady(service, task, now))
+            || (service.spec.has_primary()
+                && (!task.is_healthy() || service.primary.is_copying(task)))
     };
     let mut doubtful = Vec::new();
     let mut root = Group::default();
-    for (&number, slot) in slots.iter().filter(|(_, slot)| slot.is_occupied()) {
+    let occupied = || slots.iter().filter(|(_, slot)| slot.is_occupied());
+    let kept = (count < occupied().count()).then_some(service.primary.slot);
+    for (&number, slot) in occupied().filter(|(number, _)| Some(**number) != kept) {
         let task = slot.serving(state);
         let node = task.and_then(|task| task.node.as_ref());
         match node.and_then(|id| state.node(id)) {

@@ -30,6 +30,7 @@
 //! The updater stores nothing. It derives seats, waits and deadlines from the tasks, and `apply` counts the
 //! failures in the service. A new leader therefore continues where the last one stopped.
 
+mod by_role;
 mod ending;
 mod guard;
 
@@ -46,11 +47,11 @@ use crate::model::{
     Bounds, FailureAction, Node, NodeState, Service, Task, TaskState, Timestamp, UpdateConfig,
     UpdateOrder, UpdateState, UpdateStatus, Version,
 };
-use crate::operations;
 use crate::restart_policy::is_over;
 use crate::rules::guards::{warning_in, with_warning};
 use crate::scheduler;
 use crate::state::State;
+use crate::{operations, primary};
 
 /// What an update does with the slots of a service in this pass.
 #[derive(Debug)]
@@ -96,7 +97,7 @@ pub(crate) fn rollout(
     let mut rollout = Rollout {
         phase: Phase::Idle,
         waits: bounds.is_some() || service.update_order() == UpdateOrder::StopFirst,
-        has_one_writer: service.has_one_writer(),
+        has_one_writer: service.has_one_writer() || service.spec.has_primary(),
         fallback: fallback::version(state, service, now),
         replace: BTreeSet::new(),
         promote: BTreeSet::new(),
@@ -128,6 +129,10 @@ pub(crate) fn rollout(
     // A node that catches up gets a version whose update has completed.
     if status.is_some() && config.failure_action() != FailureAction::Continue {
         update.assess();
+    }
+    if service.spec.has_primary() {
+        update.by_role(&mut rollout);
+        return rollout;
     }
     let mut seats = update.free_seats(bounds);
     match bounds {
@@ -498,6 +503,7 @@ impl Update<'_> {
                 .next();
             let waits = || new.filter_map(|task| wait_reason(self.state, task)).next();
             let cause = closed.map(|port| port.to_string()).or_else(waits);
+            let cause = primary::update_wait(self.state, self.service, self.now).or(cause);
             let cause = cause.or_else(|| super::nowhere(self.state, self.service));
             let cause = cause.map(|cause| format!(": {cause}")).unwrap_or_default();
             let hosts = crate::hosts::obstacle(self.state, self.service);
@@ -563,6 +569,7 @@ pub(crate) fn progress_deadline(state: &State, service: &Service) -> Option<Time
     if config.progress_deadline().is_zero() {
         return lost_port;
     }
+    let switchover = service.primary.switchover.iter();
     let last = state
         .tasks_of(&service.id)
         .filter(|task| {
@@ -572,6 +579,7 @@ pub(crate) fn progress_deadline(state: &State, service: &Service) -> Option<Time
         })
         .map(|task| task.status.at)
         .chain(service.release().map(|release| release.since))
+        .chain(switchover.map(|wait| wait.since.after(primary::TAKEOVER_TIMEOUT)))
         .chain(held_until)
         .fold(status.started_at, Timestamp::max);
     let patience = config.progress_deadline() + config.delay() + config.monitor();

@@ -31,8 +31,8 @@ use crate::model::{
 use crate::one_off::steps;
 use crate::random::Random;
 use crate::restart_policy::is_over;
-use crate::rules;
 use crate::state::State;
+use crate::{primary, rules};
 
 /// Ends the wait of a service whose dependencies are all ready, and whose steps have completed.
 pub(crate) fn advance(state: &State, service: &Service) -> Option<Command> {
@@ -135,6 +135,22 @@ pub(crate) fn check(state: &State, dependency: &Dependency) -> Result<(), String
     };
     if other.waiting || other.is_updating() {
         return Err(dependency.to_string());
+    }
+    // Clients need only the primary, so a lost standby holds back no deployment.
+    if other.spec.has_primary() && wanted(state, other) > 0 {
+        let primary = primary::serving(state, other);
+        match dependency.condition {
+            Condition::Started if primary.is_some() => return Ok(()),
+            Condition::Healthy if primary.is_none() => {
+                return Err(format!("{dependency}, and it has no primary"));
+            }
+            Condition::Healthy => {
+                let serves =
+                    primary.is_some_and(Task::is_healthy) && !primary::holds_clients(state, other);
+                return serves.then_some(()).ok_or_else(|| dependency.to_string());
+            }
+            Condition::Started | Condition::Completed => {}
+        }
     }
     let tasks = state.tasks_of(&other.id);
     let ready = tasks.filter(|task| is_ready(other, task, dependency.condition));

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use crate::model::{Availability, Node, NodeId, NodeState};
+use crate::primary::is_replicated;
 use crate::state::State;
 use crate::volumes::{self, Presence};
 
@@ -117,7 +118,7 @@ fn reported<'a>(
 /// All that a user can do. What loses data comes last, and says so.
 fn advice(state: &State, name: &str, other: Option<&str>) -> String {
     let remedy = volumes::remedy(state, name, other);
-    if volumes::unfenced(state, name).is_some() {
+    if volumes::unfenced(state, name).is_some() || is_replicated(state, name) {
         return remedy;
     }
     let copies = volumes::other_copies(state, name);
@@ -160,6 +161,10 @@ impl Home<'_> {
             (NodeState::Ready, Availability::Active) => {
                 format!("{place}, so no other node can run the task: {refusal}")
             }
+            (NodeState::Ready, Availability::Drain) if is_replicated(state, volume) => format!(
+                "{place}, which is drained: to start the member again after the maintenance, run `swarmlet node update \
+                 --availability active {hostname}`"
+            ),
             (NodeState::Ready, availability) => {
                 let state = match availability {
                     Availability::Drain => "drained",

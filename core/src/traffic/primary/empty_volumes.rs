@@ -11,45 +11,78 @@
 use std::time::Duration;
 
 use super::{confirmed, is_on_ready_node};
-use crate::model::{HealthTest, PrimaryClaim, PrimaryNote, Service, Task, Timestamp};
+use crate::model::{
+    HealthTest, PrimaryClaim, PrimaryNote, PrimaryStatus, Service, Task, Timestamp, Volume,
+};
 use crate::state::State;
+use crate::volumes::{Presence, presence};
 
 /// Without a health check, a failing command may only mean that the server has not started yet.
 const UNCHECKED_START: Duration = Duration::from_secs(10);
 
 /// Updates the empty and the lost volumes of a note.
 pub(super) fn advance(state: &State, service: &Service, now: Timestamp, note: &mut PrimaryNote) {
-    let empty = &mut note.status.empty_volumes;
-    let members = || state.tasks_of(&service.id).filter(|task| task.is_member());
-    let Some(primary) = confirmed(state, service) else {
-        // A user who has given up the data of all other members starts again.
-        let has_data = |name: String| !empty.contains(&name) && state.volume(&name).is_some();
-        let has_last_primary = members().any(|task| task.slot == service.primary.slot);
-        if has_last_primary && !members().flat_map(slot_volumes).any(has_data) {
-            empty.clear();
-        }
+    let has_primary = confirmed(state, service).is_some();
+    let status = &mut note.status;
+    if !has_primary && is_given_up(state, service) {
+        *status = PrimaryStatus {
+            version: status.version,
+            vacant_since: status.vacant_since,
+            ..PrimaryStatus::default()
+        };
         return;
-    };
-    for task in members().filter(|task| task.is_live() && task.slot != primary.slot) {
+    }
+    for task in members(state, service).filter(|task| task.is_live()) {
         let volumes = slot_volumes(task);
         let is_gone = |name: &String| state.volume(name).is_none() || is_lost(state, name);
-        if task.node.is_none() && volumes.iter().all(is_gone) {
+        if starts_empty(state, service, task) {
+            status.empty_volumes.extend(volumes);
+        } else if !has_primary {
+            // A removed host may have the last copy.
+        } else if task.node.is_none()
+            && volumes.iter().all(is_gone)
+            && task.slot != service.primary.slot
+        {
             note.lost_volumes
                 .extend(volumes.iter().filter(|name| is_lost(state, name)).cloned());
-            empty.extend(volumes);
+            status.empty_volumes.extend(volumes);
         } else if is_healthy_standby(state, task) && standby_from(service, task) <= now {
-            empty.retain(|name| !volumes.contains(name));
+            status.empty_volumes.retain(|name| !volumes.contains(name));
         }
     }
-    empty.sort();
-    empty.dedup();
+    status.empty_volumes.sort();
+    status.empty_volumes.dedup();
 }
 
 /// Why a member must not get a node now.
 pub(crate) fn reason_not_to_place(state: &State, task: &Task) -> Option<String> {
     let service = state.service(&task.service)?;
-    (service.primary.is_copying(task) && confirmed(state, service).is_none())
+    let is_empty = service.primary.is_copying(task) || starts_empty(state, service, task);
+    (is_empty && confirmed(state, service).is_none())
         .then(|| "waits for a primary from which it can copy the data".to_owned())
+}
+
+/// Whether a volume belongs to a member, and another member of its service still has the data.
+pub(crate) fn is_replicated(state: &State, name: &str) -> bool {
+    let mut services = state
+        .services()
+        .filter(|service| service.primary.task.is_some());
+    services.any(|service| {
+        let (owners, others): (Vec<&Task>, Vec<&Task>) = members(state, service)
+            .partition(|task| slot_volumes(task).iter().any(|own| own == name));
+        let exists = |volume: &Volume| {
+            state.node(&volume.node).is_some()
+                && matches!(
+                    presence(state, volume),
+                    Presence::Present | Presence::Unknown
+                )
+        };
+        !owners.is_empty()
+            && others
+                .iter()
+                .flat_map(|task| data_of(state, service, task))
+                .any(exists)
+    })
 }
 
 pub(super) fn deadlines(state: &State, service: &Service) -> impl Iterator<Item = Timestamp> {
@@ -57,6 +90,44 @@ pub(super) fn deadlines(state: &State, service: &Service) -> impl Iterator<Item 
         .tasks_of(&service.id)
         .filter(|task| service.primary.is_copying(task));
     copying.map(|task| standby_from(service, task))
+}
+
+fn members<'a>(state: &'a State, service: &Service) -> impl Iterator<Item = &'a Task> {
+    state.tasks_of(&service.id).filter(|task| task.is_member())
+}
+
+/// The records of a member's volumes, except for those that are still empty.
+fn data_of<'a>(
+    state: &'a State,
+    service: &Service,
+    task: &Task,
+) -> impl Iterator<Item = &'a Volume> {
+    let filled = slot_volumes(task)
+        .into_iter()
+        .filter(|name| !service.primary.empty_volumes.contains(name));
+    filled.filter_map(|name| state.volume(&name))
+}
+
+/// Whether a member is about to get new volumes, next to other members that have data.
+fn starts_empty(state: &State, service: &Service, task: &Task) -> bool {
+    if task.node.is_some() || service.primary.task.is_none() {
+        return false;
+    }
+    let volumes = slot_volumes(task);
+    let others = members(state, service).filter(|other| other.slot != task.slot);
+    !volumes.is_empty()
+        && volumes.iter().all(|name| state.volume(name).is_none())
+        && others
+            .flat_map(|other| data_of(state, service, other))
+            .next()
+            .is_some()
+}
+
+/// Whether a user has given up the data of all members. The service then starts as a new one.
+fn is_given_up(state: &State, service: &Service) -> bool {
+    members(state, service)
+        .any(|task| task.slot == service.primary.slot && !slot_volumes(task).is_empty())
+        && members(state, service).all(|task| data_of(state, service, task).next().is_none())
 }
 
 /// The local volumes that no other slot has.
@@ -78,6 +149,7 @@ fn is_lost(state: &State, name: &str) -> bool {
             .nodes()
             .filter(|node| node.description.hostname == volume.hostname);
         !volume.is_per_node
+            && state.operation_on(name).is_none()
             && state.node(&volume.node).is_none()
             && rejoined.all(|node| state.node_volumes(&node.id).is_some())
     })

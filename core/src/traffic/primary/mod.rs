@@ -35,6 +35,11 @@
 
 mod empty_volumes;
 mod hold;
+mod node_drain;
+mod stops;
+#[cfg(test)]
+mod tests;
+mod vacancy;
 
 use std::time::Duration;
 
@@ -45,11 +50,19 @@ use crate::model::{
 };
 use crate::state::State;
 
-pub(crate) use empty_volumes::reason_not_to_place;
+pub(crate) use empty_volumes::{is_replicated, reason_not_to_place};
 pub use hold::holds_clients;
+pub use node_drain::{DrainProgress, drain_progress};
+pub(crate) use stops::{
+    awaits_takeover, may_leave_node, next_to_replace, stop_obstacle, update_wait,
+};
+pub(crate) use vacancy::{Vacancy, vacancy, vacancy_in};
 
 /// How long the members get to choose a primary. Patroni and Sentinel need about 30 s with their defaults.
 pub const TAKEOVER_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// After a change, the nodes have checked their tasks and reported the results by then.
+pub(crate) const REPORTS_ARRIVE: Duration = Duration::from_secs(2);
 
 /// Where the name, the ports and the routes of a service lead.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -128,12 +141,11 @@ pub(crate) fn deadlines(state: &State) -> impl Iterator<Item = Timestamp> {
         .services()
         .filter(|service| service.spec.has_primary());
     services.flat_map(|service| {
-        let status = &service.primary;
-        let stops = status.switchover.iter().map(|switchover| switchover.since);
-        let waits = stops
-            .chain(status.vacant_since)
-            .map(|since| since.after(TAKEOVER_TIMEOUT));
-        waits.chain(empty_volumes::deadlines(state, service))
+        let switchover = service.primary.switchover.iter();
+        let takeover = switchover.map(|switchover| switchover.since.after(TAKEOVER_TIMEOUT));
+        takeover
+            .chain(stops::deadlines(state, service))
+            .chain(empty_volumes::deadlines(state, service))
     })
 }
 
@@ -161,6 +173,7 @@ fn next_status(state: &State, service: &Service, now: Timestamp) -> PrimaryStatu
         .collect();
     if let [task] = eligible[..]
         && status.task.as_ref() != Some(&task.id)
+        && has_fresh_reports(state, task, now)
     {
         let is_awaited = status
             .switchover
@@ -227,6 +240,12 @@ fn passes(task: &Task) -> bool {
 
 fn is_on_ready_node(state: &State, task: &Task) -> bool {
     node_of(state, task).is_some_and(Node::is_ready)
+}
+
+/// A node that returns is ready a moment before its reports replace those from before its absence.
+fn has_fresh_reports(state: &State, task: &Task, now: Timestamp) -> bool {
+    node_of(state, task)
+        .is_some_and(|node| node.is_ready() && node.status.since.after(REPORTS_ARRIVE) <= now)
 }
 
 fn node_of<'a>(state: &'a State, task: &Task) -> Option<&'a Node> {
