@@ -130,6 +130,9 @@ pub(crate) fn set(simulation: &mut Simulation, spec: &mut ServiceSpec, option: &
 fn set_feature(spec: &mut ServiceSpec, key: &str, value: &str) {
     let args = vec![value.to_owned()];
     match key {
+        "primary" => {
+            (spec.primary.http, spec.primary.port) = (Some("/primary".to_owned()), Some(8008))
+        }
         "does" => spec.task.containers[0].args = args,
         "step" => spec.pre_start.push(OneOffCommand {
             args,

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use swarmlet_core::local_start::{ObservedRun, SuccessorEvidence};
 use swarmlet_core::model::{
-    ContainerStatus, HealthTest, PortMode, RestartHistory, Task, TaskPort, TaskState, TaskStatus,
-    Timestamp,
+    ContainerStatus, HealthTest, PortMode, PrimaryClaim, RestartHistory, Task, TaskPort, TaskState,
+    TaskStatus, Timestamp,
 };
 use swarmlet_core::orchestrator::restart_in_place;
 
@@ -76,6 +76,7 @@ pub(super) struct Container {
     pub(super) is_interrupted: bool,
     pub(super) has_started: bool,
     pub(super) ejected: bool,
+    pub(super) claim: Option<PrimaryClaim>,
     pub(super) evidence: SuccessorEvidence,
     since: Timestamp,
     port: u16,
@@ -107,6 +108,7 @@ impl Container {
             is_interrupted: false,
             has_started: false,
             ejected: false,
+            claim: None,
             evidence: SuccessorEvidence::default(),
             since: now,
             port,
@@ -164,6 +166,7 @@ impl Container {
                 self.enter(TaskState::Complete, now);
             }
             (TaskState::Starting, Behaviour::NeverHealthy) if self.is_checked() => {}
+            (TaskState::Starting, _) if self.claim.is_some() && self.ejected => {}
             (TaskState::Starting, _) => self.enter(TaskState::Running, now),
             _ => {}
         }
@@ -228,7 +231,15 @@ impl Container {
             .closed
             .as_ref()
             .map(|closed| ContainerStatus::default().with_closed(closed));
-        let container = probed.or_else(|| self.ejected.then(ContainerStatus::default));
+        let is_member = self.task.primary_check.is_some() && self.state >= TaskState::Starting;
+        let member = is_member.then(|| ContainerStatus {
+            listening: vec![ContainerStatus::ALL_PORTS],
+            primary_claim: self.claim.filter(|_| self.is_up()),
+            ..ContainerStatus::default()
+        });
+        let container = member
+            .or(probed)
+            .or_else(|| self.ejected.then(ContainerStatus::default));
         TaskStatus {
             state: self.state,
             at: now,

@@ -14,7 +14,7 @@ use swarmlet_core::endpoints::{EndpointState, Table};
 use swarmlet_core::engine_restart::{self, EndCause, EndFacts, LiveRestore, ObservedRestart};
 use swarmlet_core::expulsion::{Expulsion, ExpulsionStep};
 use swarmlet_core::local_start::{self, ManagerContact, StartCause, StartDecision};
-use swarmlet_core::model::{Task, TaskId, TaskState, TaskStatus, Timestamp, Version};
+use swarmlet_core::model::{PrimaryClaim, Task, TaskId, TaskState, TaskStatus, Timestamp, Version};
 
 pub(crate) use container::Behaviour;
 use container::Container;
@@ -315,6 +315,13 @@ impl Agent {
                 true
             }
             _ => false,
+        }
+    }
+
+    /// Takes the results of a member's primary check and health check, if it has that container.
+    pub(crate) fn note_checks(&mut self, task: &TaskId, claim: PrimaryClaim, is_healthy: bool) {
+        if let Some(container) = self.containers.get_mut(task) {
+            (container.claim, container.ejected) = (Some(claim), !is_healthy);
         }
     }
 

@@ -69,6 +69,30 @@ const HOST_INCIDENTS: [(usize, Incident); 12] = [
     }),
 ];
 
+/// What happens to a service with a primary.
+const DATABASE_INCIDENTS: [Incident; 14] = [
+    |draw| draw.deploy(30),
+    |draw| draw.deploy(0),
+    |draw| draw.say_one(&["update db force", "rollback db", "stack-rollback"]),
+    |draw| draw.for_a_while("drain", "active"),
+    |draw| draw.for_a_while("drain", "active"),
+    |draw| draw.for_a_while("lose|power-off|stop-daemon|cut-off", "return"),
+    |draw| draw.briefly("lose|power-off|stop-daemon", "return"),
+    Draw::cut,
+    Draw::destroy,
+    |draw| draw.say_one(&["step-down", "kill db"]),
+    |draw| draw.say("break 1|2|3"),
+    |draw| draw.say("takeovers off|on"),
+    |draw| draw.say("scale db 3|4"),
+    |draw| {
+        draw.say_one(&[
+            "leader-change",
+            "no-leader 3s|20s|70s",
+            "next-decision cut 0|1|2",
+        ])
+    },
+];
+
 const FLAWS: [&str; 4] = [
     "web:does=errors|web:does=silence|api:does=errors",
     "web:does=crash=1s|web:step=crash=1s|web:sidecar=crash=1s",
@@ -92,18 +116,7 @@ pub(super) fn scenario(mut random: Random) -> String {
     // In half of the scenarios, faults of hosts do not take the leader.
     let managers = [0, 0, 1, 3][random.below(4) as usize];
     nodes = nodes.max(managers + 2 * random.below(2));
-    let mut draw = Draw {
-        random,
-        text: String::new(),
-        nodes,
-        managers,
-        services: Vec::new(),
-        version: 0,
-        repairs: Vec::new(),
-    };
-    draw.say(&format!(
-        "cluster {nodes} seed={seed} |stop-time=1s|stop-time=4s |network managers={managers}"
-    ));
+    let mut draw = Draw::cluster(random, seed, nodes, managers);
     draw.files();
     draw.deploy(10);
     draw.say("run 3s|25s|35s|35s");
@@ -116,23 +129,68 @@ pub(super) fn scenario(mut random: Random) -> String {
             }
         }
     }
-    for _ in 0..8 + draw.random.below(16) {
-        draw.pick(&incidents)(&mut draw);
-        if draw.chance(80) {
-            draw.say("run 1s|2s|3s|4s|6s|9s|14s|30s");
-        }
-        if !draw.repairs.is_empty() && draw.chance(35) {
-            let repair = draw.repairs.remove(0);
-            draw.say(&repair);
-        }
-    }
+    draw.incidents(&incidents);
     if managers == 0 && draw.chance(40) {
         draw.add_crowd();
     }
     draw.text
 }
 
+/// A site whose database has a primary and standbys.
+pub(super) fn database_scenario(mut random: Random) -> String {
+    let (seed, managers) = (random.below(1_000_000), 3 * random.below(2));
+    let mut draw = Draw::cluster(random, seed, 5, managers);
+    draw.file(100, "db", "replicas=3 primary port=5432:5432 volume=db-{{.Task.Slot}}:/data |max-per-node=1 deadline=100s |action=rollback ||parallelism=0");
+    draw.server(
+        100,
+        "web",
+        "port=80:80 after=db:healthy|after=db:started |step=exit=2s",
+    );
+    draw.deploy(0);
+    draw.say("run 40s");
+    draw.incidents(&DATABASE_INCIDENTS);
+    draw.text
+}
+
 impl Draw {
+    fn cluster(random: Random, seed: u64, nodes: u64, managers: u64) -> Self {
+        let mut draw = Self {
+            random,
+            text: String::new(),
+            nodes,
+            managers,
+            services: Vec::new(),
+            version: 0,
+            repairs: Vec::new(),
+        };
+        draw.say(&format!(
+            "cluster {nodes} seed={seed} |stop-time=1s|stop-time=4s |network managers={managers}"
+        ));
+        draw
+    }
+
+    fn incidents(&mut self, incidents: &[Incident]) {
+        for _ in 0..8 + self.random.below(16) {
+            self.pick(incidents)(self);
+            if self.chance(80) {
+                self.say("run 1s|2s|3s|4s|6s|9s|14s|30s");
+            }
+            if !self.repairs.is_empty() && self.chance(35) {
+                let repair = self.repairs.remove(0);
+                self.say(&repair);
+            }
+        }
+    }
+
+    /// Removes at most one host in a scenario. The primary may fail while the new member copies the data.
+    fn destroy(&mut self) {
+        if !self.text.contains("destroy") {
+            self.say("destroy NODE");
+            self.say("run 1s|4s|7s");
+            self.briefly("lose|power-off", "return");
+        }
+    }
+
     fn files(&mut self) {
         self.server(
             85,

@@ -73,6 +73,16 @@ fn slow_features_and_faults_meet_in_many_more_ways() {
 }
 
 #[test]
+fn a_database_with_a_primary_meets_faults() {
+    Search::with_database(0..runs(8)).check();
+}
+
+#[test]
+fn slow_a_database_with_a_primary_meets_many_more_faults() {
+    Search::with_database(MOST_RUNS..MOST_RUNS + runs(SLOW_RUNS)).check();
+}
+
+#[test]
 fn a_hold_replaces_old_tasks_whose_port_another_service_has_taken() {
     let scenario = "
         cluster 4
@@ -230,6 +240,17 @@ impl Search {
         search
     }
 
+    fn with_database(numbers: Range<u64>) -> Self {
+        let mut search = Self::run(0..0);
+        for number in numbers {
+            search.add(&draw::database_scenario(Random::for_version(
+                search.seed,
+                number,
+            )));
+        }
+        search
+    }
+
     fn draw(&mut self, number: u64) {
         if self.played.insert(number) {
             self.add(&draw::scenario(Random::for_version(self.seed, number)));
@@ -240,7 +261,12 @@ impl Search {
     fn report(&self) {
         let (seed, count) = (self.seed, self.played.len());
         let text = format!("\n{count} scenarios of SEED={seed}\n{}", self.pairs);
-        let mut failures = String::new();
+        show(&text);
+        self.check();
+    }
+
+    fn check(&self) {
+        let (seed, mut failures) = (self.seed, String::new());
         for Found {
             runs,
             breach,
@@ -250,7 +276,6 @@ impl Search {
             let short = explain(scenario, breach);
             write!(failures, "\n# In {runs} scenarios:\n{short}").unwrap();
         }
-        show(&text);
         assert!(
             failures.is_empty(),
             "SEED={seed}; SCENARIO=FILE plays one of these again:\n{failures}"

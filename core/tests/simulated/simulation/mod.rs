@@ -1,6 +1,7 @@
 //! A cluster in one thread: the replicated state, a leader, and an agent per node. Every step
 //! checks the invariants.
 
+mod database;
 mod group;
 mod log;
 mod probes;
@@ -66,6 +67,7 @@ pub(crate) struct Simulation {
     pub(crate) cpu: BTreeMap<TaskId, CpuUse>,
     pub(crate) elections: usize,
     pub(crate) group: Option<group::Group>,
+    pub(crate) database: database::Database,
     /// Without it, scenarios say which agents are connected, and nodes observe and decide nothing.
     pub(crate) topology: Option<Topology>,
     /// How often a recovery has replaced the state.
@@ -116,6 +118,7 @@ impl Simulation {
             cpu: BTreeMap::new(),
             elections: 0,
             group: None,
+            database: database::Database::default(),
             topology: None,
             recoveries: 0,
             assigned: BTreeMap::new(),
@@ -349,6 +352,7 @@ impl Simulation {
     pub(crate) fn tick(&mut self) {
         self.now = self.now.after(self.tick);
         self.connect_hosts();
+        self.database_acts();
         if !self.can_write() {
             // Agents repeat their reports.
             return drop(self.agents_act());

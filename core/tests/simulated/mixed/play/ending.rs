@@ -28,6 +28,7 @@ impl Player {
     fn stop_faults(&mut self) {
         self.simulation.disturbance = None;
         self.simulation.cpu.clear();
+        self.simulation.database.refuses_takeover = false;
         let hosts = self.simulation.agents.values();
         let hosts: Vec<String> = hosts.map(|agent| agent.host.name.clone()).collect();
         for host in &hosts {

@@ -11,6 +11,7 @@
 //! backup|restore|restore-dump VOLUME SECONDSs · move VOLUME NODE SECONDSs · backups-every SECONDSs SECONDSs
 //!                                                          the last time is that of the copy
 //! drain|active NODE · the faults and repairs of hosts.rs
+//! takeovers on|off · step-down · break SLOT                 faults of the database in simulation/database.rs
 //! crowd N                                                  so many tasks outside the stack need a host each
 //! leader-change · no-leader SECONDSs · next-decision cut|late N
 //! ```
@@ -115,6 +116,19 @@ impl Player {
         match *words {
             ["file", name, ref options @ ..] => self.stack.edit(name, options),
             ["run", time] => (0..ticks(seconds(time))).for_each(|_| self.tick()),
+            ["takeovers", switch] => self.simulation.database.refuses_takeover = switch == "off",
+            ["step-down"] => self.simulation.database.primary = None,
+            ["break", slot] => {
+                let tasks = self
+                    .simulation
+                    .state
+                    .tasks()
+                    .filter(|task| task.slot.to_string() == slot);
+                self.simulation
+                    .database
+                    .broken
+                    .extend(tasks.map(|task| task.id.clone()));
+            }
             ["no-leader", time] => {
                 let until = self.simulation.now.after(seconds(time));
                 self.simulation.topology_mut().leaderless_until = until;

@@ -6,6 +6,7 @@ mod data;
 mod healing;
 mod loader;
 mod order;
+mod primary;
 mod routes;
 mod work;
 mod writers;
@@ -49,6 +50,8 @@ fn watches() -> Vec<Box<dyn Watch>> {
         Box::new(loader::LoaderIsApart),
         Box::<order::StepsFirst>::default(),
         Box::<order::Gate>::default(),
+        Box::<primary::TrafficFollows>::default(),
+        Box::new(primary::OperationsKnowRoles),
         Box::<routes::RoutesWait>::default(),
         Box::new(routes::GuardsHold),
         Box::<work::DueTimes>::default(),
