@@ -90,6 +90,22 @@ impl ExecService {
         }
     }
 
+    /// Takes one of the limited places for a command or a forwarded connection.
+    fn admit(&self, start: &v1::ExecInput) -> Result<tokio::sync::OwnedSemaphorePermit, Status> {
+        let (places, limit, what) = match start.kind {
+            Some(exec_input::Kind::Forward(_)) => {
+                (&self.forwards, MAX_FORWARDS, "forwarded connections")
+            }
+            _ => (&self.places, MAX_COMMANDS, "commands"),
+        };
+        let Ok(place) = places.clone().try_acquire_owned() else {
+            return Err(Status::resource_exhausted(format!(
+                "{limit} {what} already run through this manager: close one, or use another manager"
+            )));
+        };
+        Ok(place)
+    }
+
     /// Asks the agent of a node to connect, and waits until it has.
     async fn connect(&self, node: &NodeId, hostname: &str) -> Result<Inbound, Status> {
         let state = self.raft.state();
@@ -168,21 +184,12 @@ impl Exec for ExecService {
     ) -> Result<Response<Self::RunStream>, Status> {
         let mut input = request.into_inner();
         let mut start = first(&mut input).await?.unwrap_or_default();
-        let (places, limit, what) = match start.kind {
-            Some(exec_input::Kind::Forward(_)) => {
-                (&self.forwards, MAX_FORWARDS, "forwarded connections")
-            }
-            _ => (&self.places, MAX_COMMANDS, "commands"),
-        };
-        let Ok(place) = places.clone().try_acquire_owned() else {
-            return Err(Status::resource_exhausted(format!(
-                "{limit} {what} already run through this manager: close one, or use another manager"
-            )));
-        };
+        let place = self.admit(&start)?;
         if !is_current(&self.raft, &self.dialer).await {
             tracing::debug!("the task for a command is chosen from a state that may be outdated");
         }
         let state = self.raft.state();
+        let is_forward = matches!(start.kind, Some(exec_input::Kind::Forward(_)));
         let (chosen, name) = match &mut start.kind {
             Some(exec_input::Kind::Start(command)) => (
                 target::choose(&state, &command.target, &self.node)?,
@@ -207,13 +214,16 @@ impl Exec for ExecService {
             }
         };
         let (container, task_name) = target::container(chosen.task, name);
+        let forwarded = is_forward.then(|| name.clone());
+        let loses_role =
+            target::loses_role(self.raft.watch_state(), forwarded, chosen.task.id.clone());
         *name = container.to_string();
         let hostname = chosen.node.description.hostname.clone();
         let agent = self.connect(&chosen.node.id, &hostname).await?;
         let (output, receiver) = mpsc::channel(WAITING);
         let relay = Relay {
             input,
-            output,
+            output: output.clone(),
             agent,
             hostname,
         };
@@ -223,6 +233,8 @@ impl Exec for ExecService {
             tokio::select! {
                 () = stop.cancelled() => {}
                 () = relay.run(start, place_of) => {}
+                // A client that is too slow for the reason sees the end of the stream.
+                Some(status) = loses_role => drop(output.try_send(Err(status))),
             }
         });
         Ok(Response::new(ReceiverStream::new(receiver)))

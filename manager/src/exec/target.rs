@@ -1,8 +1,12 @@
 //! Finds the task that a user names for a command.
 
+use std::sync::Arc;
+
 use swarmlet_core::exec::{self, Chosen};
 use swarmlet_core::model::{ContainerSpec, NodeId, Task, TaskId, TaskState};
+use swarmlet_core::primary;
 use swarmlet_core::state::State;
+use tokio::sync::watch;
 use tonic::{Code, Status};
 
 use crate::control::resolve;
@@ -47,6 +51,11 @@ pub(super) fn choose_for_forward<'a>(
     near: &NodeId,
 ) -> Result<Chosen<'a>, Status> {
     let chosen = choose(state, text, near)?;
+    if !leads_to(state, text, &chosen.task.id) {
+        return Err(Status::failed_precondition(format!(
+            "the clients of service {text} wait for its primary: see `swarmlet doctor`"
+        )));
+    }
     match &chosen.node.description {
         node if node.schema < swarmlet_core::schema::OBSERVATION => {
             Err(Status::failed_precondition(format!(
@@ -56,6 +65,29 @@ pub(super) fn choose_for_forward<'a>(
         }
         _ => Ok(chosen),
     }
+}
+
+/// Whether a task may have forwarded connections to the name `text`. Those to a service follow its primary.
+pub(super) fn leads_to(state: &State, text: &str, task: &TaskId) -> bool {
+    let service = resolve::service(state, text).ok();
+    let route = service.and_then(|service| primary::route(state, service));
+    route.is_none_or(|route| route.task() == Some(task))
+}
+
+/// Returns once a forwarded connection must be reset, because its task is no longer the primary.
+pub(super) async fn loses_role(
+    mut states: watch::Receiver<Arc<State>>,
+    text: Option<String>,
+    task: TaskId,
+) -> Option<Status> {
+    let text = text?;
+    states
+        .wait_for(|state| !leads_to(state, &text, &task))
+        .await
+        .ok()?;
+    Some(Status::unavailable(format!(
+        "the primary of {text} has changed: connect again"
+    )))
 }
 
 /// Finds the task of `swarmlet run`, which waits for its client.
@@ -89,7 +121,10 @@ pub(super) fn grace_ns(task: &Task) -> u64 {
 
 fn named<'a>(state: &'a State, text: &str) -> Result<Vec<&'a Task>, Status> {
     match resolve::service(state, text) {
-        Ok(service) => return Ok(state.tasks_of(&service.id).collect()),
+        Ok(service) => {
+            return exec::tasks_named_by(state, service)
+                .map_err(|error| Status::failed_precondition(error.to_string()));
+        }
         Err(status) if status.code() == Code::NotFound => {}
         Err(status) => return Err(status),
     }
