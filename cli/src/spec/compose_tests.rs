@@ -96,8 +96,10 @@ fn every_flag_has_a_key_that_compose_knows() {
 
 #[test]
 fn every_plain_setting_is_the_same_as_a_flag_and_as_a_key() {
-    // Triggers need a job, and have the next test.
-    for setting in Setting::all().filter(|setting| setting.section != Section::Triggers) {
+    // Triggers need a job, and the settings of a primary check need each other. They have their own tests.
+    for setting in Setting::all()
+        .filter(|setting| !matches!(setting.section, Section::Triggers | Section::Primary))
+    {
         let (flag, key) = (setting.flag(), setting.compose_key());
         let value = match (flag.as_str(), setting.row.kind) {
             ("stop-signal", _) => "SIGINT",
@@ -304,4 +306,69 @@ fn autoscaling_ends_with_its_key_but_stays_if_it_was_set_by_hand() {
     assert_eq!(deployed(&running, ""), (false, Some(1)));
     let by_hand = updated(&file(""), "--autoscale=2..9");
     assert_eq!(deployed(&by_hand, ""), (true, Some(2)));
+}
+
+#[test]
+fn a_primary_check_is_the_same_as_flags_and_as_keys() {
+    let (base, http) = (
+        "deploy: {replicas: 3}",
+        "x-primary: {http: /primary, port: 8008}",
+    );
+    same(base, http, "--primary-http /primary --primary-port 8008");
+    same(
+        base,
+        "x-primary: {command: is-master}",
+        "--primary-command is-master",
+    );
+    let check = |flags| updated(&file(http), flags).primary.to_string();
+    assert_eq!(check("--primary-port 81"), "http 81/primary");
+    assert_eq!(check("--primary-command is-master"), "is-master");
+    assert!(!updated(&file(http), "--primary-http=").has_primary());
+}
+
+#[test]
+fn a_mistake_in_a_primary_check_is_an_error() {
+    for (keys, expected) in [
+        ("x-primary: true", "expected {http: PATH, port: PORT}"),
+        ("x-primary: {}", "expected {http: PATH, port: PORT}"),
+        (
+            "x-primary: {command: ''}",
+            "expected {http: PATH, port: PORT}",
+        ),
+        ("x-primary: {command: ' '}", "expected a shell command"),
+        (
+            "x-primary: {htp: /primary, port: 8008}",
+            "did you mean http?",
+        ),
+        ("x-primary: {http: primary, port: 8008}", "expected a path"),
+        ("x-primary: {http: /primary}", "without a port"),
+        ("x-primary: {http: /, port: 70000}", "invalid port 70000"),
+        (
+            "x-primary: {http: /, port: 1, command: a}",
+            "remove one of them",
+        ),
+        ("x-primery: {command: a}", "write x-primary"),
+        ("x-primary-http: /primary", "write x-primary"),
+        ("deploy: {x-primary: {command: a}}", "write x-primary"),
+        (
+            "x-primary: {command: a}, deploy: {endpoint_mode: dnsrr}",
+            "dnsrr",
+        ),
+        (
+            "x-primary: {command: a}, ports: [{target: 1, published: 1, mode: host}]",
+            "mode=host",
+        ),
+        ("x-primary: {command: a}, x-update-canary: 25%", "a canary"),
+        ("x-primary: {command: a}, x-autoscale: 1..3", "autoscaling"),
+        (
+            "x-primary: {command: a}, deploy: {rollback_config: {order: start-first}}",
+            "start-first",
+        ),
+        ("x-primary: {command: a}, deploy: {mode: global}", "global"),
+    ] {
+        let error = translated(&format!("image: db, {keys}"))
+            .err()
+            .unwrap_or_default();
+        assert!(error.contains(expected), "{keys}: {error}");
+    }
 }

@@ -60,6 +60,7 @@ mod order;
 mod paths;
 mod ports;
 mod pre_start;
+mod primary;
 mod project;
 mod room;
 mod service;

@@ -7,7 +7,7 @@ use swarmlet_core::model::{Section, ServiceSpec, Setting};
 use crate::item::Item;
 use crate::ports;
 use crate::spelling::{distance, is_misspelt};
-use crate::{extensions, guard_keys, values};
+use crate::{extensions, guard_keys, primary, values};
 
 /// Reads all of them into a specification that already has its container and its checks.
 pub(crate) fn read(service: &Item<'_>, spec: &mut ServiceSpec) {
@@ -50,7 +50,10 @@ pub(crate) fn other_key(field: &Item<'_>, prefix: &str, known: &[&str]) {
     let own = all.iter().filter_map(|key| key.strip_prefix(prefix));
     let own: Vec<&str> = own.filter(|key| !key.contains('.')).collect();
     // `guard_keys::check` reports the keys of guards.
-    if own.contains(&field.name) || guard_keys::meant(field.name).is_some() {
+    if own.contains(&field.name)
+        || guard_keys::meant(field.name).is_some()
+        || primary::check_key(field, prefix)
+    {
         return;
     }
     if field.name.starts_with("x-") && all.contains(&field.name) {

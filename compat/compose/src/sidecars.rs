@@ -17,7 +17,8 @@ use crate::{jobs, order};
 const KEY: &str = "network_mode";
 
 /// Keys that would change the network, or that need a service. A silent loss would break the application.
-const REFUSED: [&str; 13] = [
+const REFUSED: [&str; 14] = [
+    "x-primary",
     "ports",
     "networks",
     "hostname",
@@ -117,7 +118,11 @@ pub(crate) fn check_keys(sidecar: &Item<'_>) {
         ));
     }
     let of_task = Setting::all().filter(|setting| match setting.section {
-        Section::Container | Section::Engine | Section::Health | Section::Check => false,
+        Section::Container
+        | Section::Engine
+        | Section::Health
+        | Section::Check
+        | Section::Primary => false,
         Section::Restart => setting.row.compose != "condition",
         _ => true,
     });
