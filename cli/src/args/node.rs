@@ -85,6 +85,9 @@ pub(crate) struct NodeUpdateArgs {
     /// The command asks only in a terminal.
     #[arg(short, long, help_heading = "Drain")]
     pub(crate) yes: bool,
+    /// Do not wait until the node's primaries have switched over and its standbys have stopped
+    #[arg(short, long, help_heading = "Drain")]
+    pub(crate) detach: bool,
     /// Id, id prefix, host name or "self"
     #[arg(value_name = "NODE")]
     pub(crate) node: String,

@@ -63,11 +63,18 @@ pub(super) async fn backup_advice(name: &str, client: &Client) -> Option<String>
 /// Names the volumes whose data has left the cluster with a removed node. The removal has succeeded in any case.
 pub(super) async fn tell_lost(node: &Node, client: &Client) {
     let volumes = client.volumes(None).await.unwrap_or_default();
+    let replicated = volumes_of_members(client).await.unwrap_or_default();
     for volume in volumes
         .iter()
         .filter(|it| it.node == node.id && !it.is_per_node)
     {
         let (name, host) = (&volume.name, &node.description.hostname);
+        if replicated.contains(name) {
+            eprintln!(
+                "note: volume {name} was on {host}: its member starts elsewhere and copies the data once its service has a primary"
+            );
+            continue;
+        }
         let advice = backup_advice(name, client).await.unwrap_or_else(|| {
             format!("restore a backup with `swarmlet volume restore {name} FILE`")
         });
@@ -75,6 +82,26 @@ pub(super) async fn tell_lost(node: &Node, client: &Client) {
             "warning: volume {name} was on {host}: to keep all its data, join that host again; if the host is lost, {advice}"
         );
     }
+}
+
+/// The volumes of members whose service has a task on a node. A restore would take all members back in time.
+async fn volumes_of_members(client: &Client) -> Result<BTreeSet<String>, ClientError> {
+    let mut volumes = BTreeSet::new();
+    for service in client
+        .services()
+        .await?
+        .iter()
+        .filter(|service| service.spec.has_standbys())
+    {
+        let tasks = client.tasks(service.id.as_str(), "").await?;
+        if tasks
+            .iter()
+            .any(|task| task.is_live() && task.node.is_some())
+        {
+            volumes.extend(tasks.iter().flat_map(Task::volumes));
+        }
+    }
+    Ok(volumes)
 }
 
 fn request(name: &str, node: &str) -> v1::VolumeCopyRequest {

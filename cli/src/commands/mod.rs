@@ -44,6 +44,7 @@ pub(crate) mod selftest;
 pub(crate) mod service;
 pub(crate) mod stack;
 pub(crate) mod stats;
+mod switchover;
 pub(crate) mod task;
 mod tasks;
 pub(crate) mod up;

@@ -17,7 +17,9 @@ use super::change_node::{self, change_node};
 use super::copies::{self, Rest};
 use super::plan;
 use super::tasks::{filter_tasks, print_tasks};
-use super::{Failures, check_filters, label_matches, now, passes, print_templated, role};
+use super::{
+    Failures, check_filters, label_matches, now, passes, print_templated, role, switchover,
+};
 use crate::args::{
     NodeCommand, NodeInspectArgs, NodeLsArgs, NodePsArgs, NodeRmArgs, NodeUpdateArgs,
 };
@@ -210,7 +212,8 @@ async fn update(args: &NodeUpdateArgs, client: &Client) -> Result<ExitCode> {
         }
         Ok(())
     };
-    if args.availability.map(Availability::from) == Some(Availability::Drain) {
+    let drains = args.availability.map(Availability::from) == Some(Availability::Drain);
+    if drains {
         let (node, _) = client.node(&args.node).await?;
         for warning in copies::only_on(&[node.id.as_str()], Rest::OtherNodes, client).await? {
             eprintln!("{warning}");
@@ -225,6 +228,9 @@ async fn update(args: &NodeUpdateArgs, client: &Client) -> Result<ExitCode> {
         return plan::show(vec![change], &args.plan, client).await;
     }
     change_node(&args.node, client, edit).await?;
+    if drains && !args.detach {
+        switchover::await_members(&args.node, client).await?;
+    }
     print(&format!("{}\n", args.node))?;
     Ok(ExitCode::SUCCESS)
 }
@@ -236,6 +242,9 @@ async fn confirm_drain(node: &Node, client: &Client) -> Result<()> {
         !task.volumes().is_empty() || !inner_volumes::unnamed_paths(task, node).is_empty()
     };
     tasks.retain(|task| task.is_member() && task.is_live() && has_data(task));
+    let mut replicated = client.services().await?;
+    replicated.retain(|service| service.spec.has_standbys());
+    tasks.retain(|task| replicated.iter().all(|service| service.id != task.service));
     let names: Vec<String> = tasks.iter().map(Task::name).collect();
     let what = format!(
         "Draining does not move volumes, so these tasks may lose data or be unable to start on another node: {}.",

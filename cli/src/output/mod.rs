@@ -80,6 +80,9 @@ pub(crate) fn counted(count: usize, word: &str) -> String {
 pub(crate) trait Row: Serialize {
     /// The columns' names.
     const HEADERS: &'static [&'static str];
+
+    /// Further columns, which a table has only if one of its rows has cells for them.
+    const EXTRA_HEADERS: &'static [&'static str] = &[];
     /// The fields of its JSON that some rows lack. They are empty in a template.
     const OPTIONAL: &'static [&'static str] = &[];
     /// The fields whose columns in a template's table are not named after them.
@@ -144,9 +147,16 @@ pub(crate) fn list<R: Row>(rows: &[R], style: Style<'_>) -> anyhow::Result<Strin
     match style {
         Style::Ids => Ok(rows.iter().map(|row| line(row.id())).collect()),
         Style::Table => {
-            let cells: Vec<Vec<String>> = rows.iter().map(Row::cells).collect();
+            let mut cells: Vec<Vec<String>> = rows.iter().map(Row::cells).collect();
+            let mut headers = R::HEADERS.to_vec();
+            if cells.iter().any(|row| row.len() > headers.len()) {
+                headers.extend(R::EXTRA_HEADERS);
+                cells
+                    .iter_mut()
+                    .for_each(|row| row.resize(headers.len(), String::new()));
+            }
             let below: String = rows.iter().map(Row::below).collect();
-            Ok(columns(R::HEADERS, &cells) + &below)
+            Ok(columns(&headers, &cells) + &below)
         }
         Style::Json => rows
             .iter()

@@ -482,7 +482,9 @@ fn port_lines(spec: &ServiceSpec, line: &mut impl FnMut(&str, &str)) {
             line("  Accept PROXY:", &networks.join(", "));
         }
     }
-    if spec.ports.iter().any(|port| port.mode == PortMode::Ingress) {
+    if spec.has_primary() {
+        line("Primary check:", &spec.primary.to_string());
+    } else if spec.ports.iter().any(|port| port.mode == PortMode::Ingress) {
         let local = if spec.lb.prefer_local() {
             ", local tasks first"
         } else {

@@ -9,7 +9,8 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 use serde_json::Value;
 use swarmlet_core::model::{
-    ContainerSpec, Node, NodeId, PortMode, PortSpec, Service, Task, TaskState, Timestamp,
+    ContainerSpec, MemberRole, Node, NodeId, PortMode, PortSpec, Service, Task, TaskState,
+    Timestamp,
 };
 
 use super::{Row, ago, columns, natural, title, without_digest};
@@ -42,6 +43,8 @@ pub(crate) struct TaskRow {
     /// `new` or `old`, while a canary or a blue-green update compares the two.
     #[serde(skip_serializing_if = "Option::is_none")]
     release: Option<&'static str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    role: Option<MemberRole>,
     /// `name` and `node` with identifiers.
     #[serde(skip)]
     unresolved: [String; 2],
@@ -78,7 +81,8 @@ impl Row for TaskRow {
         "ERROR",
         "PORTS",
     ];
-    const OPTIONAL: &'static [&'static str] = &["Release"];
+    const OPTIONAL: &'static [&'static str] = &["Release", "Role"];
+    const EXTRA_HEADERS: &'static [&'static str] = &["ROLE"];
 
     fn cells(&self) -> Vec<String> {
         let short = self.length != Some(IdLength::Full);
@@ -97,7 +101,7 @@ impl Row for TaskRow {
             "" => String::new(),
             error => format!("\"{}\"", self.cut_error().as_deref().unwrap_or(error)),
         };
-        vec![
+        let mut cells = vec![
             id.to_owned(),
             format!("{branch}{}", self.name),
             match self.release {
@@ -109,7 +113,9 @@ impl Row for TaskRow {
             self.current_state.clone(),
             error,
             self.ranges.clone(),
-        ]
+        ];
+        cells.extend(self.role.map(|role| role.to_string()));
+        cells
     }
 
     fn id(&self) -> &str {
@@ -219,6 +225,7 @@ pub(crate) fn tasks_by_slot(
             let Some(service) = services.get(&task.service) else {
                 return row;
             };
+            row.role = service.shown_role(task, task.node.as_ref().and_then(|id| nodes.get(id)));
             if let Some(avoided) = service.failed_requests.avoidance(&task.id) {
                 let separator = if row.error.is_empty() { "" } else { "; " };
                 row.error = format!("{}{separator}{avoided}", row.error);
@@ -286,6 +293,7 @@ fn row(
         ports: Vec::from_iter(ports.chunks(1).map(range_text)).join(","),
         ranges: range_text(&ports),
         release: None,
+        role: None,
         short_image: task.spec.container().map(short_image).unwrap_or_default(),
         length: Some(length),
         history,

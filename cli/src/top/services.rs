@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 
 use swarmlet_core::condition;
-use swarmlet_core::model::{Service, ServiceId, Task, TaskId, TaskState, Timestamp};
+use swarmlet_core::model::{MemberRole, Service, ServiceId, Task, TaskId, TaskState, Timestamp};
 
 use super::feed::Lists;
 use super::model::Level;
@@ -73,6 +73,7 @@ pub(crate) fn line(service: &Service, lists: &Lists, now: Timestamp) -> ServiceL
         _ if word.is_as_asked() && service.spec.is_triggered() => Level::Good,
         _ => Level::Busy,
     };
+    let roles = roles(service, lists);
     ServiceLine {
         id: service.id.clone(),
         cpu: usage::or_dash(sum(|it| it.nano_cpus), usage::cores),
@@ -90,10 +91,43 @@ pub(crate) fn line(service: &Service, lists: &Lists, now: Timestamp) -> ServiceL
         tasks: condition.counts.to_string(),
         level,
         state: match condition.detail {
-            Some(detail) => format!("{word}: {detail}"),
-            None => word.to_string(),
+            Some(detail) => format!("{word}{roles}: {detail}"),
+            None => format!("{word}{roles}"),
         },
         logs: logged.into_iter().map(logged_task).collect(),
+    }
+}
+
+/// ` (primary db.2; standby db.1, db.3)`, or nothing for a service without roles.
+fn roles(service: &Service, lists: &Lists) -> String {
+    if !service.spec.has_primary() {
+        return String::new();
+    }
+    let role_of = |task: &Task| {
+        let mut nodes = lists.nodes.iter().map(|host| &host.node);
+        service.shown_role(
+            task,
+            nodes.find(|node| task.node.as_ref() == Some(&node.id)),
+        )
+    };
+    let groups = [
+        MemberRole::Primary,
+        MemberRole::Standby,
+        MemberRole::Copying,
+    ]
+    .into_iter()
+    .filter_map(|role| {
+        let tasks = lists
+            .tasks
+            .iter()
+            .filter(|task| task.service == service.id && role_of(task) == Some(role));
+        let mut names: Vec<String> = tasks.map(Task::name).collect();
+        names.sort_by(|a, b| natural(a, b));
+        (!names.is_empty()).then(|| format!("{role} {}", names.join(", ")))
+    });
+    match groups.collect::<Vec<_>>().join("; ").as_str() {
+        "" => String::new(),
+        roles => format!(" ({roles})"),
     }
 }
 

@@ -106,6 +106,9 @@ impl View<'_> {
                     tr.quiet[!task.is_live()] {
                         th {
                             a href={ "services/" (task.service_name) } { (part.name()) }
+                            @if let Some(role) = service.and_then(|service| service.shown_role(task, node)) {
+                                " " span.chip { (role) }
+                            }
                             @if let Some(service) = release.filter(|_| task.is_live()) {
                                 " " span.chip { (if service.is_outdated(task) { "old" } else { "new" }) }
                             }
