@@ -109,7 +109,7 @@ impl Watch for SettingsStay {
     }
 }
 
-/// Only a restore gives a volume other data. After a move, its backups are still its own.
+/// Only a restore or the rebuild of a member gives a volume other data. After a move, its backups are still its own.
 pub(super) struct DataStays;
 
 impl Watch for DataStays {
@@ -120,7 +120,10 @@ impl Watch for DataStays {
                 sight.before.operation_on(&new.name),
             );
             let is_restored = operation.is_some_and(|it| it.kind == OperationKind::Restore);
-            if old.is_some_and(|old| old.data() != new.data()) && !is_restored {
+            let mut services = sight.state.services();
+            let is_rebuilt =
+                services.any(|service| service.primary.empty_volumes.contains(&new.name));
+            if old.is_some_and(|old| old.data() != new.data()) && !is_restored && !is_rebuilt {
                 let text = format!("volume {} counts as other data", new.name);
                 breaches.push(Breach::new("a move continues the data", text));
             }
