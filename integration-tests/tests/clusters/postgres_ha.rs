@@ -3,6 +3,7 @@
 mod clients;
 pub(crate) mod database;
 mod failover;
+mod moving_in;
 mod repair;
 mod soak;
 

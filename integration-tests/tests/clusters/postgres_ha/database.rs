@@ -34,13 +34,7 @@ impl Database {
     /// Deploys the stack on a cluster with three managers. With more than three hosts, the members are on the second,
     /// third and fourth, so that the first one can always take commands.
     pub(crate) fn start(hosts: u8) -> Result<Self> {
-        let mut cluster = Cluster::of(hosts)?;
-        // The images take much memory.
-        cluster.hosts.do_not_reuse();
-        let database = Self { cluster };
-        database.write_project()?;
-        database.build_images()?;
-        database.cluster.make_swarm(3)?;
+        let database = Self::without_stack(hosts)?;
         let set_spare_hosts = |availability: &str| {
             let mut spare = (1..=hosts).filter(|number| hosts > 3 && !(2..=4).contains(number));
             spare.try_for_each(|number| {
@@ -54,6 +48,18 @@ impl Database {
         database.type_in(deploy).unwrap();
         set_spare_hosts("active")?;
         database.wait_until_healthy().unwrap();
+        Ok(database)
+    }
+
+    /// The cluster with the image and the project's files.
+    pub(crate) fn without_stack(hosts: u8) -> Result<Self> {
+        let mut cluster = Cluster::of(hosts)?;
+        // The images take much memory.
+        cluster.hosts.do_not_reuse();
+        let database = Self { cluster };
+        database.write_project()?;
+        database.build_images()?;
+        database.cluster.make_swarm(3)?;
         Ok(database)
     }
 

@@ -158,6 +158,28 @@ fn a_member_that_lacks_commits_is_not_promoted_even_with_the_lock() {
     });
 }
 
+#[test]
+fn without_a_synchronous_standby_only_the_operator_starts_an_election() {
+    check(|database, _| {
+        let (old, standby) = (database.primary()?, database.with_role("standby")?);
+        database.power_off(old.host)?;
+        let record = format!(r#"{{"leader":"{}","sync_standby":null}}"#, old.name);
+        let endpoints = "--endpoints=etcd1:2379,etcd2:2379,etcd3:2379";
+        wait_until(LATER, "a leader of etcd", || {
+            standby
+                .exec(&["etcdctl", endpoints, "put", "/service/db/sync", &record])
+                .map(Some)
+        })?;
+        // Twice the lifetime of the lock.
+        thread::sleep(Duration::from_secs(40));
+        let lock = standby.exec(&["etcdctl", endpoints, "get", "/service/db/leader"])?;
+        ensure!(lock.is_empty(), "{lock}");
+        database.type_in(&guide("No standby is known to be complete"))?;
+        database.wait_for_successor(&old)?;
+        database.power_on(old.host)
+    });
+}
+
 fn replace(database: &Database, host: &Host) -> Result<()> {
     database.power_off(host)?;
     let cluster = &database.cluster;
