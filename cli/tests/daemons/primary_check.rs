@@ -36,8 +36,12 @@ fn primary_after(cluster: &Cluster, port: u16, former: &str) -> String {
 #[test]
 fn a_port_follows_both_kinds_of_check() {
     let (cluster, port) = (Cluster::with_workers(1), free_port());
-    cluster.typed(&format!("service create --name=db --replicas=2 -p {port}:80 --primary-http=/health --primary-port=80 whoami"));
+    cluster.typed(&format!(
+        "service create --name=db -p {port}:80 --primary-http=/health --primary-port=80 whoami"
+    ));
     let first = primary_after(&cluster, port, "");
+    // The second task passes too.
+    cluster.typed("service scale db=2");
     let held = [0, 1].map(|node| hold(node, port));
     assert_eq!(primary_after(&cluster, port, ""), first);
     assert!(

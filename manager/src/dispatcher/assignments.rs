@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use swarmlet_core::model::{
-    ContainerSpec, Delivered, Draining, FileId, NodeId, PrimaryCheck, RestartHistory, Task, TaskId,
-    TaskState,
+    ContainerSpec, Delivered, Draining, FileId, NodeId, PrimaryCheck, RestartHistory, ServiceId,
+    Task, TaskId, TaskState, Version,
 };
 use swarmlet_core::state::State;
 use swarmlet_core::{assignment, local_start};
@@ -18,6 +18,8 @@ const MAX_CHANGES: usize = 100;
 #[derive(Debug, Default)]
 pub(crate) struct Sent {
     tasks: BTreeMap<TaskId, Key>,
+    /// The versions of their services.
+    services: BTreeMap<ServiceId, Version>,
     /// The secrets and configs that the node has.
     files: BTreeSet<FileId>,
 }
@@ -53,6 +55,7 @@ impl Sent {
         self.tasks = assigned(state, node)
             .map(|task| (task.id.clone(), Key::of(state, task)))
             .collect();
+        self.services = service_versions(state, node);
         self.files = needed(state, node);
         let (update, specs) = packed(state, assigned(state, node));
         v1::Assignments {
@@ -63,6 +66,16 @@ impl Sent {
             files: delivered(state, &self.files),
             ..v1::Assignments::default()
         }
+    }
+
+    /// Whether a service has changed. Assignments contain settings of services, which change no task.
+    pub(crate) fn has_outdated_service(&self, state: &State) -> bool {
+        let mut services = self.services.iter();
+        services.any(|(id, sent)| {
+            state
+                .service(id)
+                .is_some_and(|service| service.version != *sent)
+        })
     }
 
     /// Returns the changes since the last call, in messages of limited size. Empty if nothing has changed.
@@ -79,6 +92,7 @@ impl Sent {
         let gone = self.tasks.keys().filter(|id| !now.contains_key(*id));
         changes.extend(gone.map(|id| Change::Remove(id.to_string())));
         self.tasks = now;
+        self.services = service_versions(state, node);
 
         let needed = needed(state, node);
         let mut messages = Vec::new();
@@ -137,6 +151,13 @@ fn assigned<'a>(state: &'a State, node: &NodeId) -> impl Iterator<Item = &'a Tas
     state
         .tasks_on(node)
         .filter(|task| task.desired != TaskState::New)
+}
+
+fn service_versions(state: &State, node: &NodeId) -> BTreeMap<ServiceId, Version> {
+    let services = assigned(state, node).filter_map(|task| state.service(&task.service));
+    services
+        .map(|service| (service.id.clone(), service.version))
+        .collect()
 }
 
 /// The secrets and configs that the node's tasks need.

@@ -72,7 +72,7 @@ impl Told {
             }
         }
         let tasks = state.mark_on(&self.node);
-        if tasks != self.tasks {
+        if tasks != self.tasks || self.sent.has_outdated_service(state) {
             self.tasks = tasks;
             let changes = self.sent.changes(state, &self.node);
             news.extend(changes.into_iter().map(To::Assignments).map(Encoded::from));

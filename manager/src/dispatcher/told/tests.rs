@@ -3,7 +3,7 @@ use swarmlet_core::command::Command;
 use swarmlet_core::model::{NetworkId, NetworkSpec};
 
 use super::*;
-use crate::crowd::{after, crowd, lose, node_id, stop};
+use crate::crowd::{after, crowd, lose, node_id, service_id, stop};
 use crate::dispatcher::feed::Deriving;
 
 const NODES: u32 = 50;
@@ -98,6 +98,32 @@ fn of_all_sessions_only_that_of_the_tasks_node_looks_at_a_change() {
             .count(),
         1
     );
+}
+
+#[test]
+fn a_node_gets_each_change_of_the_primary_check() {
+    let Sessions {
+        mut state,
+        common,
+        mut told,
+        ..
+    } = Sessions::new();
+    for command in [Some("true"), Some("false"), None] {
+        let service = state.service(&service_id()).unwrap();
+        let (id, expected, mut spec) = (
+            service_id(),
+            service.version,
+            Box::new(service.spec.clone()),
+        );
+        spec.primary.command = command.map(str::to_owned);
+        state = after(&state, Command::UpdateService { id, expected, spec });
+        let news = told[0].news(&state, &common).unwrap();
+        let Some(To::Assignments(tasks)) = news.first().map(decode) else {
+            panic!("no assignments for {command:?}");
+        };
+        let check = tasks.update[0].primary_check.as_ref();
+        assert_eq!(check.and_then(|check| check.command.as_deref()), command);
+    }
 }
 
 #[test]
