@@ -5,6 +5,8 @@
 use std::sync::Arc;
 
 use swarmlet_core::model::{InvalidAvailability, InvalidLocation, Location};
+use swarmlet_core::operations::members::MemberVolumes;
+use swarmlet_core::restore::lost_volumes;
 use swarmlet_manager::{Backup, BackupSource, Manager, RestoreMode, check_confirmed};
 use swarmlet_proto::token::ca_digest;
 use swarmlet_proto::v1::local_backups_server::{LocalBackups, LocalBackupsServer};
@@ -162,8 +164,19 @@ fn describe(backup: &Backup) -> v1::RestoreClusterResponse {
     let services = services.map(|service| format!("restore service {}", service.spec.name));
     let mut changes: Vec<String> = services.collect();
     changes.sort();
+    let names = Vec::from_iter(returning.iter().map(|(name, _)| name.clone()));
+    let lost = lost_volumes(state, &names);
     for volume in state.volumes().filter(|volume| !volume.is_per_node) {
         let (name, host) = (&volume.name, &volume.hostname);
+        if let Some(database) = MemberVolumes::emptied_with(state, name)
+            && lost.iter().any(|lost| lost.name == *name)
+        {
+            let service = &database.service.spec.name;
+            changes.push(format!(
+                "start with an empty volume {name}, unless a member of {service} reconnects"
+            ));
+            continue;
+        }
         changes.push(match returning.iter().find(|(saved, _)| saved == name) {
             Some((_, time)) => {
                 let other = backup.manual.get(name).map(|it| format!("; {it}")).unwrap_or_default();
@@ -176,10 +189,21 @@ fn describe(backup: &Backup) -> v1::RestoreClusterResponse {
             }
         });
     }
+    changes.extend(returning.iter().filter_map(|(name, time)| {
+        let service = &MemberVolumes::of(state, name)?.service.spec.name;
+        let other = backup
+            .manual
+            .get(name)
+            .map(|remark| format!("; {remark}"))
+            .unwrap_or_default();
+        Some(format!(
+            "load the dump of {time} into the empty service {service}{other}"
+        ))
+    }));
     v1::RestoreClusterResponse {
         changes,
         is_new_host: true,
-        volumes: returning.into_iter().map(|(name, _)| name).collect(),
+        volumes: names,
         ..backup.summary()
     }
 }

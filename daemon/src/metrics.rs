@@ -221,6 +221,7 @@ mod tests {
             identity: None,
             data_since: None,
             outdated_until: None,
+            incomplete: None,
             last_backup,
         };
         let backup = LastBackup {

@@ -9,6 +9,8 @@ use std::time::Duration;
 use swarmlet_aws::store::Store;
 use swarmlet_core::command::Command;
 use swarmlet_core::model::{Location, LostVolume, NodeId, NodeSpec, OperationKind};
+use swarmlet_core::operations::members::MemberVolumes;
+use swarmlet_core::primary;
 use swarmlet_core::restore::{NextReturn, next_return};
 use swarmlet_core::state::State;
 use swarmlet_primitives::Backoff;
@@ -19,7 +21,7 @@ use tokio_util::sync::CancellationToken;
 use crate::leader::leads;
 use crate::raft::Raft;
 use crate::volumes::{VolumeRestore, Volumes};
-use crate::{cluster_backup, notifier, propose};
+use crate::{clock, cluster_backup, notifier, propose};
 
 const ROUND: Duration = Duration::from_millis(500);
 
@@ -28,6 +30,9 @@ const RECONNECT_WITHIN: Duration = Duration::from_secs(10);
 
 /// The first and the longest pause after a failure. An attempt may download gigabytes before it finds the damage.
 const PAUSE: Backoff = Backoff::new(Duration::from_secs(5), Duration::from_secs(900));
+
+/// How long empty members may take to get their images and to choose a primary before the user is told.
+const PRIMARY_WITHIN: Duration = Duration::from_secs(300);
 
 /// The last failure for each volume, on this manager.
 #[derive(Clone, Default)]
@@ -64,7 +69,10 @@ impl Failures {
         let (failures, cluster) = (self.current(state), state.cluster());
         let returning = cluster.and_then(|cluster| cluster.returning.as_ref());
         let volumes = returning.into_iter().flat_map(|it| &it.volumes);
-        let reason = |name: &str| failures.get(name).map(|it| it.reason.clone());
+        let reason = |name: &str| match failures.get(name) {
+            Some(failure) => Some(failure.reason.clone()),
+            None => lacks_primary(state, name, &failures),
+        };
         volumes
             .map(|lost| (lost.name.clone(), reason(&lost.name).unwrap_or_default()))
             .collect()
@@ -99,6 +107,27 @@ impl Failures {
     }
 }
 
+/// Says that a dump waits for a primary, if that is overdue or a member cannot get its volume.
+fn lacks_primary(
+    state: &State,
+    name: &str,
+    failures: &BTreeMap<String, Failure>,
+) -> Option<String> {
+    let members =
+        MemberVolumes::emptied_with(state, name).filter(|members| members.backup_name() == name)?;
+    let emptied_at = members.records().map(|volume| volume.created_at).max()?;
+    let is_overdue =
+        members.certainly_incomplete().is_some() && clock::now().since(emptied_at) > PRIMARY_WITHIN;
+    let is_stuck = is_overdue
+        || members
+            .records()
+            .any(|volume| failures.contains_key(&volume.name));
+    let is_loading = primary::is_loading(state, members.service);
+    let service = &members.service.spec.name;
+    (is_stuck && !is_loading)
+        .then(|| format!("its dump is loaded when service {service} has a healthy primary"))
+}
+
 impl Fetcher {
     pub(crate) async fn run(self, stop: CancellationToken) {
         let work = async {
@@ -121,14 +150,19 @@ impl Fetcher {
         let is_due = |next: &NextReturn<'_>| match next {
             NextReturn::End(_) => true,
             // An operation of an earlier leader, or of a user, may still succeed.
-            NextReturn::Restore(lost) => {
+            NextReturn::Restore(lost) | NextReturn::Empty(lost) => {
                 let names = std::slice::from_ref(&lost.name);
                 let mut operations = state.operations();
+                let members = MemberVolumes::of(&state, &lost.name);
                 !self.failures.is_paused(&state, &lost.name)
+                    && !members.is_some_and(|members| primary::is_loading(&state, members.service))
                     && !operations.any(|it| it.is_active() && it.touches(names))
             }
         };
-        let next = next_return(&state).find(is_due);
+        // A load into a primary may need its standbys.
+        let next = next_return(&state)
+            .filter(is_due)
+            .min_by_key(|next| matches!(next, NextReturn::Restore(_)));
         match next {
             None => {}
             Some(NextReturn::End(name)) => {
@@ -139,17 +173,44 @@ impl Fetcher {
                 }
             }
             Some(NextReturn::Restore(lost)) => {
-                if let Err(reason) = self.fetch(&state, lost).await {
-                    let what = format!("volume {}", lost.name);
-                    notifier::failed(&self.raft, OperationKind::Restore, &what, &reason).await;
-                    self.failures.note(&state, &lost.name, reason);
-                }
+                self.report(&state, lost, self.fetch(&state, lost).await)
+                    .await
+            }
+            Some(NextReturn::Empty(lost)) => {
+                self.report(&state, lost, self.start_empty(&state, lost).await)
+                    .await
             }
         }
     }
 
+    async fn report(&self, state: &State, lost: &LostVolume, result: Result<(), String>) {
+        if let Err(reason) = result {
+            let what = format!("volume {}", lost.name);
+            notifier::failed(&self.raft, OperationKind::Restore, &what, &reason).await;
+            self.failures.note(state, &lost.name, reason);
+        }
+    }
+
+    async fn start_empty(&self, state: &State, lost: &LostVolume) -> Result<(), String> {
+        let database = MemberVolumes::emptied_with(state, &lost.name).into_iter();
+        let mut nodes = Vec::from_iter(
+            database
+                .flat_map(MemberVolumes::records)
+                .map(|volume| &volume.node),
+        );
+        nodes.retain(|id| state.node(id).is_some_and(|node| !node.is_ready()));
+        for node in nodes {
+            check_gone(state, node, "").await?;
+        }
+        if !next_return(&self.raft.state()).any(|next| next == NextReturn::Empty(lost)) {
+            return Ok(());
+        }
+        self.volumes.start_empty(&lost.name).await.map_err(text)
+    }
+
     async fn fetch(&self, state: &State, lost: &LostVolume) -> Result<(), String> {
-        check_gone(state, lost).await?;
+        let alternative = "; or, to restore the older backup, run `swarmlet volume restore VOLUME`";
+        check_gone(state, &lost.node, alternative).await?;
         let cluster = state.cluster().ok_or("there is no cluster")?;
         let set = cluster.returning.as_ref().map_or("", |it| &it.set);
         let prefix: Location = set.parse().map_err(text)?;
@@ -169,7 +230,10 @@ impl Fetcher {
         if !next_return(&now).any(|next| next == NextReturn::Restore(lost)) {
             return Ok(());
         }
-        let request = VolumeRestore::of(&lost.name);
+        let request = VolumeRestore {
+            is_automatic: true,
+            ..VolumeRestore::of(&lost.name)
+        };
         let done = self.volumes.restore(&request, &key, download.blocking());
         let done = done.await.map_err(text)?;
         tracing::warn!("{}", done.summary);
@@ -181,8 +245,8 @@ impl Fetcher {
 }
 
 /// An instance that still exists has newer data than the backup, and may only be stopped or slow to reconnect.
-async fn check_gone(state: &State, lost: &LostVolume) -> Result<(), String> {
-    let node = state.node(&lost.node);
+async fn check_gone(state: &State, node: &NodeId, alternative: &str) -> Result<(), String> {
+    let node = state.node(node);
     let instance = node.and_then(|node| node.lifecycle.instance.as_deref());
     let Some((instance, (aws, _))) = instance.zip(swarmlet_aws::Client::of_instance()) else {
         return Ok(());
@@ -190,8 +254,7 @@ async fn check_gone(state: &State, lost: &LostVolume) -> Result<(), String> {
     match aws.has_ended(instance).await.map_err(text)? {
         true => Ok(()),
         false => Err(format!(
-            "instance {instance} has newer data and is not terminated: start or terminate the instance; or, to restore \
-             the older backup, run `swarmlet volume restore VOLUME`"
+            "instance {instance} has newer data and is not terminated: start or terminate the instance{alternative}"
         )),
     }
 }

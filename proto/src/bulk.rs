@@ -406,6 +406,14 @@ pub struct Reader {
     runtime: Handle,
 }
 
+impl Reader {
+    /// Gives access to what follows the body.
+    #[must_use]
+    pub fn into_inlet(self) -> Inlet {
+        self.inlet
+    }
+}
+
 impl io::Read for Reader {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         while self.rest.is_empty() && !self.is_complete {

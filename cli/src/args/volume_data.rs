@@ -121,9 +121,15 @@ pub(crate) struct VolumeRestoreArgs {
     pub(crate) node: Option<String>,
     /// Pipe a dump to this shell command in the running task
     ///
-    /// The dump is loaded on top of the existing data, while clients can still reach the task.
+    /// The dump is loaded on top of the existing data. Clients can still reach the task, unless its service has a
+    /// primary.
     #[arg(long, value_name = "COMMAND", conflicts_with_all = ["node", "load_with", "skip_failed", "allow_empty"])]
     pub(crate) load: Option<String>,
+    /// For a service with a primary: do not dump the present data first
+    ///
+    /// The present data is lost. Use this only if it is too damaged to be dumped.
+    #[arg(long)]
+    pub(crate) no_safety_dump: bool,
     /// Replace existing data without asking
     #[arg(short, long)]
     pub(crate) yes: bool,

@@ -182,7 +182,10 @@ async fn wait(client: &Client, wanted: Timestamp) -> Result<()> {
                     schedule.destination
                 );
             }
-            for volume in client.volumes(None).await? {
+            let mut volumes = client.volumes(None).await?;
+            // The members of a service with a primary share one backup.
+            volumes.dedup_by(|one, other| one.last_backup == other.last_backup);
+            for volume in volumes {
                 let backup = volume.last_backup.filter(|it| it.at >= good.set);
                 for warning in backup.into_iter().flat_map(|it| it.warnings) {
                     eprintln!("WARNING: volume {}: {warning}", volume.name);

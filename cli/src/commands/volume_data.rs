@@ -8,7 +8,7 @@ use prost::Message;
 use swarmlet_core::backup_schedule::dump_mark;
 use swarmlet_core::model::{Dump, LastBackup, Location};
 use swarmlet_core::verdict::Aim;
-use swarmlet_proto::bulk::{self, Inlet, Link, Part};
+use swarmlet_proto::bulk::{self, Inlet, Link, Outlet, Part};
 use swarmlet_proto::v1::volume_progress::Kind;
 use swarmlet_proto::{durable, v1};
 use tokio::fs::{self, File, OpenOptions};
@@ -52,15 +52,21 @@ pub(super) async fn run(command: VolumeDataCommand, client: &Client) -> Result<(
         VolumeDataCommand::Restore(args) => {
             let failed = || format!("cannot restore volume {}", args.saved.volume);
             let done = tokio::select! {
-                done = volume_restore::restore(args, client) => done,
-                Ok(()) = tokio::signal::ctrl_c() => {
-                    eprintln!("{}", match args.load {
-                        Some(_) => "If loading the dump has started, it continues: to check, run `swarmlet volume ls`",
-                        None => "The restore was interrupted. The volume is unchanged, unless all data had \
-                                 already been transferred.",
-                    });
-                    std::process::exit(130);
-                }
+                done = volume_restore::restore(args, client) => Some(done),
+                Ok(()) = tokio::signal::ctrl_c() => None,
+            };
+            let Some(done) = done else {
+                eprintln!(
+                    "{}",
+                    match args.load {
+                        Some(_) =>
+                            "If loading the dump has started, it continues: to check, run `swarmlet volume ls`",
+                        None =>
+                            "The restore was interrupted. The volume is unchanged, unless all data had \
+                             already been transferred. A load into a primary continues: to check, run `swarmlet volume ls`",
+                    }
+                );
+                std::process::exit(130);
             };
             (done.with_context(failed)?, &args.stop)
         }
@@ -131,7 +137,13 @@ async fn backup(args: &VolumeBackupArgs, client: &Client) -> Result<v1::VolumeDo
     };
     output.send(&request).await?;
     let mut link = Link::new(output, call(client.volume_data().back_up(frames)).await?);
-    let Ended::Done(mut done) = follow(&mut link.input, file.as_mut(), args.stop.quiet).await?
+    let Ended::Done(mut done) = follow(
+        &mut link.input,
+        &link.output,
+        file.as_mut(),
+        args.stop.quiet,
+    )
+    .await?
     else {
         bail!("the manager has asked a question instead");
     };
@@ -192,7 +204,7 @@ async fn relocate(args: &VolumeMoveArgs, client: &Client) -> Result<v1::VolumeDo
         let (output, frames) = bulk::outlet();
         output.send(&request).await?;
         let mut link = Link::new(output, call(client.volume_data().relocate(frames)).await?);
-        match follow(&mut link.input, None, args.stop.quiet).await? {
+        match follow(&mut link.input, &link.output, None, args.stop.quiet).await? {
             Ended::Done(done) => return Ok(done),
             Ended::Question(question, _) => confirm(&question).await?,
             Ended::Choices(_) => bail!("the manager has asked for a backup instead"),
@@ -213,6 +225,7 @@ pub(super) async fn confirm(question: &str) -> Result<()> {
 /// Prints notes, and writes a body into the file, until the call has a result.
 pub(super) async fn follow(
     input: &mut Inlet,
+    output: &Outlet,
     mut file: Option<&mut NewFile>,
     quiet: bool,
 ) -> Result<Ended> {
@@ -236,6 +249,10 @@ pub(super) async fn follow(
                 }
                 Some(Kind::Question(question)) => return Ok(Ended::Question(question, set)),
                 Some(Kind::Choices(choices)) => return Ok(Ended::Choices(choices.sets)),
+                Some(Kind::SafetyDump(name)) => {
+                    receive_safety_dump(input, &name).await?;
+                    output.send(&v1::VolumeNothing {}).await?;
+                }
                 Some(Kind::Set(name)) => set = Some(name),
                 Some(Kind::Done(done)) => return Ok(Ended::Done(done)),
                 Some(Kind::Note(_)) | None => {}
@@ -248,6 +265,30 @@ pub(super) async fn follow(
             (Part::Data(_) | Part::End, None) => bail!("the manager has sent unexpected data"),
         }
     }
+}
+
+/// Stores the next body in the current directory.
+async fn receive_safety_dump(input: &mut Inlet, name: &str) -> Result<()> {
+    let unwritable = || {
+        format!(
+            "cannot save the present data as {name} in the current directory, so nothing has changed"
+        )
+    };
+    ensure!(
+        !name.contains('/')
+            && name.ends_with(".backup")
+            && fs::symlink_metadata(name).await.is_err(),
+        unwritable()
+    );
+    let mut new = NewFile::create(name).await.with_context(unwritable)?;
+    while !new.is_complete {
+        match input.part().await? {
+            Part::Data(data) => new.file.write_all(&data).await.with_context(unwritable)?,
+            Part::End => new.is_complete = true,
+            Part::Message(_) => {}
+        }
+    }
+    new.finish().await.map(drop).with_context(unwritable)
 }
 
 /// Waits until the services that were stopped run again.

@@ -21,6 +21,7 @@ pub(super) async fn restore(args: &VolumeRestoreArgs, client: &Client) -> Result
         node: args.node.clone(),
         load: args.load.clone(),
         replace: args.yes,
+        skips_safety_dump: args.no_safety_dump,
         max_stop_ms: args.stop.max_stop_ms(),
         max_wait_ms: args.stop.max_wait_ms(),
         ..request(&args.saved)?
@@ -130,7 +131,7 @@ async fn attempt(
         }
     };
     let ended = tokio::select! {
-        ended = follow(&mut input, None, quiet) => ended?,
+        ended = follow(&mut input, &output, None, quiet) => ended?,
         Err(error) = sent => return Err(error).with_context(unreadable),
     };
     match ended {

@@ -73,6 +73,7 @@ impl VolumeUsers {
             (Some(OperationKind::Load), _) => "loading",
             (Some(OperationKind::Verify), _) => "verifying",
             (None, _) if swarmlet_core::volumes::is_in_doubt(&self.state, &volume) => "in doubt",
+            (None, Presence::Present) if volume.incomplete.is_some() => "incomplete",
             (None, Presence::Missing) => "missing",
 
             (None, Presence::Replaced) => "replaced",
@@ -238,6 +239,7 @@ mod tests {
             is_per_node: false,
             data_since: None,
             outdated_until: None,
+            incomplete: None,
             last_backup: None,
             identity: None,
         }

@@ -49,6 +49,7 @@ fn volumes(state: &State, index: Version, at: Timestamp) -> Vec<Volume> {
             is_per_node: nodes.len() > 1,
             data_since: None,
             outdated_until: None,
+            incomplete: None,
             last_backup: None,
             identity: None,
         })

@@ -22,6 +22,7 @@ mod gate;
 mod history;
 mod image;
 mod job_run;
+mod members;
 mod network;
 mod node;
 mod notifier;

@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 
-use super::{Change, Outcome, Rejection, volume, volume_report};
+use super::{Change, Outcome, Rejection, members, volume, volume_report};
 use crate::changed::Changed;
 use crate::model::{
     Operation, OperationAction as Action, OperationKind, OperationPhase as Phase, OperationStep,
     Task, Timestamp,
 };
+use crate::rules::members::{hinders_stop, keeps_primary};
 use crate::state::State;
 
 pub(super) fn begin(state: &mut State, change: Change, new: &Operation) -> Outcome {
@@ -18,6 +19,7 @@ pub(super) fn begin(state: &mut State, change: Change, new: &Operation) -> Outco
     for name in &new.volumes {
         check_free(state, name)?;
     }
+    members::check_free(state, new)?;
     // The clean-up after a failure would undo this operation's installation.
     let is_in_the_way =
         |one: &Operation| !one.is_tidy && one.target == new.target && one.touches(&new.volumes);
@@ -59,7 +61,19 @@ pub(super) fn step(state: &mut State, change: Change, step: &OperationStep) -> O
             operation.bars_work = crate::rules::is_in_force(state, crate::rules::RECOVERY);
             Phase::Preparing
         }
+        (Action::Hold | Action::Confirm | Action::Install | Action::Succeed, _)
+            if operation.loads_primary() =>
+        {
+            return step_load(state, change, operation, step.action);
+        }
         (Action::Hold, Phase::Preparing) if is_owned => {
+            if let Some(error) = hinders_stop(state, &operation.volumes) {
+                let abort = OperationStep {
+                    error,
+                    ..operation.step(Action::Abort)
+                };
+                return self::step(state, change, &abort);
+            }
             operation.held_at = change.at;
             changed = super::task::interrupt(state, change, &operation);
             Phase::Stopping
@@ -98,6 +112,32 @@ pub(super) fn step(state: &mut State, change: Change, step: &OperationStep) -> O
     Ok(changed)
 }
 
+/// The steps in which a load into a primary differs. It needs its driver to the end, so it never reaches `Installing`.
+fn step_load(state: &mut State, change: Change, mut load: Operation, action: Action) -> Outcome {
+    let mut changed = Vec::new();
+    load.phase = match (action, load.phase) {
+        _ if !keeps_primary(state, &load) => return Err(Rejection::OutOfSequence),
+        (Action::Hold, Phase::Preparing) => {
+            load.held_at = change.at;
+            Phase::Stopping
+        }
+        (Action::Confirm, Phase::Stopping) => Phase::Stopped,
+        (Action::Install, Phase::Stopped) => {
+            load.is_copied = true;
+            changed = members::begin_load(state, change, &load);
+            Phase::Stopped
+        }
+        (Action::Succeed, Phase::Stopped) if load.is_copied => {
+            changed = members::end_load(state, change, &load);
+            Phase::Succeeded
+        }
+        _ => return Err(Rejection::OutOfSequence),
+    };
+    load.since = change.at;
+    changed.push(put(state, change, load));
+    Ok(changed)
+}
+
 /// Makes the target the owner of all volumes. Every other copy is given up, so that no task gets it even if the record
 /// is removed later.
 fn hand_over(
@@ -120,6 +160,7 @@ fn hand_over(
         if operation.kind == OperationKind::Restore {
             volume::set_data(state, name, operation.data.unwrap_or(change.at));
             changed.extend(super::restored_volume::note(state, change, name));
+            changed.extend(members::note_restore(state, change, name));
         }
     }
     Ok(changed)

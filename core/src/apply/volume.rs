@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::{Change, Outcome, Rejection, task, volume_report};
+use super::{Change, Outcome, Rejection, members, task, volume_report};
 use crate::changed::Changed;
 use crate::model::{
     BackupNote, Node, NodeId, ReportedVolume, Task, TaskId, TaskState, Timestamp, Volume,
 };
+use crate::rules::members::backup_record;
 use crate::rules::volume::user;
 use crate::rules::{AGREEING_STAMPS, RECOVERY, is_in_force, stamps};
 use crate::state::State;
@@ -23,7 +24,7 @@ pub(super) fn settle(state: &mut State, change: Change, task: &Task) -> Vec<Chan
         return Vec::new();
     };
     for name in &names {
-        let volume = Volume {
+        let mut volume = Volume {
             name: name.clone(),
             version: change.index,
             created_at: change.at,
@@ -32,11 +33,13 @@ pub(super) fn settle(state: &mut State, change: Change, task: &Task) -> Vec<Chan
             is_per_node: false,
             data_since: None,
             outdated_until: None,
+            incomplete: None,
             last_backup: None,
             identity: state
                 .reported_volume(&node.id, name)
                 .map(|it| it.identity.clone()),
         };
+        members::inherit(state, &mut volume);
         state.volumes.insert(name.clone(), Arc::new(volume));
     }
     names.into_iter().map(Changed::Volume).collect()
@@ -82,6 +85,7 @@ pub(super) fn give(
             .filter(|_| is_in_force(state, AGREEING_STAMPS))
             .and_then(|volume| stamps::outdated_until(state, volume, node)),
         last_backup: continued.and_then(|volume| volume.last_backup.clone()),
+        incomplete: before.and_then(|volume| volume.incomplete.clone()),
     };
     state.volumes.insert(name.to_owned(), Arc::new(volume));
     let mut changed = vec![Changed::Volume(name.to_owned())];
@@ -144,15 +148,19 @@ pub(super) fn set_data(state: &mut State, name: &str, data: Timestamp) {
 
 /// Records a backup, unless the volume has got other data or a later backup meanwhile.
 pub(super) fn note_backup(state: &mut State, change: Change, note: &BackupNote) -> Vec<Changed> {
-    let volume = state.volumes.get_mut(&note.volume).filter(|volume| {
+    let volume = backup_record(state, &note.volume).filter(|volume| {
         let last = volume.last_backup.as_ref();
         volume.data() == note.data && last.is_none_or(|it| it.at < note.backup.at)
     });
-    let Some(volume) = volume.map(Arc::make_mut) else {
+    if volume.is_none() {
         return Vec::new();
-    };
-    (volume.version, volume.last_backup) = (change.index, Some(note.backup.clone()));
-    vec![Changed::Volume(note.volume.clone())]
+    }
+    members::edit_records(state, change, &note.volume, |volume| {
+        if volume.data() != note.data {
+            volume.data_since = Some(note.data);
+        }
+        volume.last_backup = Some(note.backup.clone());
+    })
 }
 
 /// Forgets which node has the data of a volume, and gives its copies up.

@@ -319,7 +319,8 @@ fn record_choice(state: &mut State, change: Change, copy: &VolumeCopy) -> Outcom
     if let Some(volume) = record {
         volume::check_unused(state, volume)?;
     }
-    let changed = volume::give(state, change, name, node, identity);
+    let mut changed = volume::give(state, change, name, node, identity);
+    changed.extend(super::members::end_return(state, change, name));
     volume::set_data(state, name, stamped.unwrap_or(change.at));
     Ok(changed)
 }

@@ -71,6 +71,7 @@ fn data(version: Version, node: NodeId) -> Volume {
         is_per_node: false,
         data_since: None,
         outdated_until: None,
+        incomplete: None,
         last_backup: None,
         identity: None,
     }

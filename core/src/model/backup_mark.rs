@@ -42,6 +42,15 @@ macro_rules! pair {
     };
 }
 
+macro_rules! on_primary {
+    ($action:literal) => {
+        concat!(
+            pair!("postgres", $action),
+            include_str!("dumps/postgres-primary.sh")
+        )
+    };
+}
+
 /// The named pairs, with their scripts to dump, to load and to print the hashes of passwords. Backups carry only the
 /// name, so a script must load what every earlier release has dumped. A load first empties the server.
 const PAIRS: [(&str, &str, &str, &str); 2] = [pair!("postgres"), pair!("mariadb")];
@@ -65,6 +74,36 @@ pub struct Dump {
 }
 
 impl Dump {
+    /// The only pair that can load into a running primary.
+    pub const POSTGRES: &str = "postgres";
+
+    /// The script that replaces the data of a running PostgreSQL primary.
+    pub const PRIMARY_LOAD: &str = on_primary!("primary-load");
+
+    /// The script that runs an empty PostgreSQL server in `PGDATA`.
+    pub const PLAIN_SERVER: &str = concat!(
+        include_str!("dumps/prelude.sh"),
+        include_str!("dumps/postgres-plain.sh")
+    );
+
+    /// What the shell of a primary runs for a dump command. PostgreSQL itself confirms that it is no standby.
+    #[must_use]
+    pub fn primary_script(text: &str) -> &str {
+        match text {
+            Self::POSTGRES => on_primary!("primary-dump"),
+            _ => Self::dump_script(text),
+        }
+    }
+
+    /// Like [`primary_script`](Self::primary_script), but it also fails if a load could not replace the data.
+    #[must_use]
+    pub fn safety_script(text: &str) -> &str {
+        match text {
+            Self::POSTGRES => on_primary!("replaced-dump"),
+            _ => Self::dump_script(text),
+        }
+    }
+
     /// A named pair loads its own dumps, unless `load` is given.
     #[must_use]
     pub fn new(command: &str, load: Option<&str>) -> Self {
@@ -247,6 +286,28 @@ impl ServiceSpec {
                     self.name
                 ));
             }
+        }
+        self.validate_member_marks()
+    }
+
+    fn validate_member_marks(&self) -> Result<(), InvalidSpec> {
+        let marks = self.backup_marks().filter(|(marked, _)| {
+            self.has_primary() && self.slot_sources().any(|source| source == *marked)
+        });
+        for ((source, method), number) in marks.zip(1..) {
+            let reason = match method {
+                BackupMethod::Files => {
+                    "its members cannot be restored from files: set x-backup to postgres, a dump command or false"
+                }
+                BackupMethod::Dump(_) if number > 1 => {
+                    "it has only one dump: set x-backup to false for all but one of its volumes"
+                }
+                BackupMethod::Dump(_) => continue,
+            };
+            return invalid(format!(
+                "cannot back up {source}, because service {} has a primary check (x-primary), so {reason}",
+                self.name
+            ));
         }
         Ok(())
     }

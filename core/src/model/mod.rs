@@ -180,7 +180,7 @@ pub use tls::PortTls;
 pub use update::{Bounds, UpdateState, UpdateStatus};
 pub use validate::MAX_SPEC_BYTES;
 pub use variable::{VariablePart, escape_braces, secrets_in, variable};
-pub use volume::Volume;
+pub use volume::{IncompleteData, Volume};
 pub use volume_files::VolumeFiles;
 pub use volume_report::{
     NodeVolumes, ReportedVolume, VolumeCopy, VolumeList, VolumeRemoval, VolumeReport, VolumeStamp,

@@ -43,6 +43,7 @@ pub struct Operation {
     /// For a restore: the [data](super::Volume::data) of the backup. `None` if other data begins.
     pub data: Option<Timestamp>,
     /// For a restore: the volume in which the target keeps the files that are replaced. `None` if it deletes them.
+    /// For a load into a primary: the place of the safety dump.
     pub kept_as: Option<String>,
 }
 
@@ -133,7 +134,15 @@ impl Operation {
     /// would make an empty one on any node.
     #[must_use]
     pub fn is_holding(&self) -> bool {
-        self.is_active() && (self.phase > OperationPhase::Preparing || self.source.is_none())
+        self.is_active()
+            && !self.loads_primary()
+            && (self.phase > OperationPhase::Preparing || self.source.is_none())
+    }
+
+    /// Whether it restores a service through its primary. It then holds the clients instead of the tasks.
+    #[must_use]
+    pub fn loads_primary(&self) -> bool {
+        self.kind == OperationKind::Load && self.target.is_some()
     }
 
     /// Whether it concerns one of these volumes.
@@ -166,7 +175,7 @@ impl Operation {
 }
 
 impl OperationKind {
-    /// Whether it stops the tasks of its volumes. The others succeed right after `Preparing`.
+    /// Whether it stops the tasks of its volumes.
     #[must_use]
     pub fn stops_tasks(self) -> bool {
         !matches!(self, Self::Load | Self::Verify)

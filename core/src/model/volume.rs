@@ -6,6 +6,8 @@
 //! (`core/src/tasks/scheduler/volumes.rs`). Only a user's command removes the record. `core/src/data/volumes/mod.rs` describes how
 //! the reports of nodes complete it.
 
+use std::collections::BTreeSet;
+
 use serde::Serialize;
 
 use super::container::TaskSpec;
@@ -50,6 +52,23 @@ pub struct Volume {
     /// `None` if its present data has had no backup since version 0.3.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_backup: Option<LastBackup>,
+    /// Present while the clients of a service with a primary wait for a restore.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub incomplete: Option<IncompleteData>,
+}
+
+/// Says that the members of a service have only a part of their data, or none.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct IncompleteData {
+    /// When the members were emptied, or the first load began.
+    pub since: Timestamp,
+    /// Whether a load has begun. Otherwise the members started empty after a lost cluster.
+    #[serde(rename = "PartlyLoaded")]
+    pub is_partly_loaded: bool,
+    /// Where the data from before that load is.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub safety_dump: Option<String>,
 }
 
 impl Volume {
@@ -104,9 +123,44 @@ impl Service {
     pub fn shared_volumes(&self) -> Vec<String> {
         self.spec.shared_volumes(Some(&self.id))
     }
+
+    /// The name that a mount's source gives in a slot.
+    pub(crate) fn volume_of_slot(&self, source: &str, slot: u32) -> String {
+        let parts = template(source).unwrap_or_default().into_iter();
+        let parts = parts.map(|part| match part {
+            Part::Text(text) => text.into_owned(),
+            Part::Placeholder(Placeholder::ServiceId) => self.id.to_string(),
+            Part::Placeholder(Placeholder::ServiceName) => self.spec.name.clone(),
+            Part::Placeholder(_) => slot.to_string(),
+        });
+        parts.collect()
+    }
+
+    /// The slot in which one of the [slot sources](ServiceSpec::slot_sources) gives this name.
+    pub(crate) fn slot_of_volume(&self, source: &str, name: &str) -> Option<u32> {
+        let [first, second] = [1, 2].map(|slot| self.volume_of_slot(source, slot));
+        let start = first
+            .bytes()
+            .zip(second.bytes())
+            .position(|(one, other)| one != other)?;
+        let mut slots = (start + 1..).map_while(|end| name.get(start..end)?.parse().ok());
+        slots.find(|&slot| slot > 0 && self.volume_of_slot(source, slot) == name)
+    }
 }
 
 impl ServiceSpec {
+    /// The sources of the mounts that give each slot a local volume to write to.
+    pub(crate) fn slot_sources(&self) -> impl Iterator<Item = &str> {
+        let mounts = self
+            .task
+            .containers
+            .iter()
+            .flat_map(|container| &container.mounts);
+        let mounts = mounts
+            .filter(|mount| mount.is_written() && mount.is_per_slot() && mount.can_be_marked());
+        BTreeSet::from_iter(mounts.map(|mount| mount.source.as_str())).into_iter()
+    }
+
     /// The names of the local volumes that all tasks share, sorted. Names that contain the service's identifier are
     /// left out if it is not given.
     #[must_use]

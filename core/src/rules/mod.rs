@@ -22,6 +22,7 @@ pub(crate) mod guards;
 pub(crate) mod handover;
 pub(crate) mod kept_ports;
 mod marks;
+pub(crate) mod members;
 pub(crate) mod network;
 pub(crate) mod placement;
 pub(crate) mod private_ports;

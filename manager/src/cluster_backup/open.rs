@@ -9,6 +9,7 @@ use swarmlet_archive::sealed::{Error, Key, Kind, Reader};
 use swarmlet_aws::store::{Store, StoreError};
 use swarmlet_core::backup_sets::{self, BackupSet, History, Item};
 use swarmlet_core::model::{ClusterId, Location, Timestamp};
+use swarmlet_core::operations::members::{MemberVolumes, backup_name, backup_record};
 use swarmlet_core::state::State;
 use tonic::Status;
 use zeroize::Zeroizing;
@@ -134,9 +135,13 @@ impl Backup {
         store: &Store,
         key: &Key,
     ) -> Result<(), Unopened> {
-        let names: Vec<String> = self.state.volumes().map(|it| it.name.clone()).collect();
+        let names = BTreeSet::from_iter(
+            self.state
+                .volumes()
+                .map(|volume| backup_name(&self.state, &volume.name)),
+        );
         for name in names {
-            let history = History::new(sets, cluster, &name, self.state.volume(&name));
+            let history = History::new(sets, cluster, &name, backup_record(&self.state, &name));
             let prefix = self.prefix.as_ref().filter(|it| it.is_bucket());
             let prefix = prefix.map(|it| format!(" {it}")).unwrap_or_default();
             let restore = format!("swarmlet volume restore {name}{prefix}");
@@ -154,9 +159,15 @@ impl Backup {
             });
             // Damage is reported when the volume is restored. It must not keep the other services away.
             if matches!(header.await, Ok(Ok(header)) if lacks_load(&self.state, &header)) {
-                let why = format!(
-                    "its backup is a dump without a load command: run `{restore} --load-with COMMAND`"
-                );
+                let why = if MemberVolumes::of(&self.state, &name).is_some() {
+                    format!(
+                        "its backup cannot be loaded automatically: start its service with empty volumes, then run `{restore}`"
+                    )
+                } else {
+                    format!(
+                        "its backup is a dump without a load command: run `{restore} --load-with COMMAND`"
+                    )
+                };
                 self.manual.insert(name, why);
             } else {
                 let other = history
@@ -219,8 +230,9 @@ impl Backup {
     /// The volumes whose data a new host fetches, with the times of their backups.
     #[must_use]
     pub fn returning_volumes(&self) -> Vec<(String, Timestamp)> {
-        let records = self.state.volumes().filter(|volume| !volume.is_per_node);
-        let saved = records.filter_map(|volume| self.volumes.get_key_value(&volume.name));
+        let saved = self.volumes.iter().filter(|(name, _)| {
+            backup_record(&self.state, name).is_some_and(|volume| !volume.is_per_node)
+        });
         saved.map(|(name, time)| (name.clone(), *time)).collect()
     }
 }

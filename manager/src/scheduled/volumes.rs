@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use swarmlet_core::backup_schedule::marked;
+use swarmlet_core::backup_schedule::planned;
 use swarmlet_core::backup_sets::{BackupSet, Item};
 use swarmlet_core::model::{BackupMethod, Dump, Node};
-use swarmlet_core::operations::{companions, running_user};
+use swarmlet_core::operations::companions;
+use swarmlet_core::operations::members::{MemberVolumes, dump_source};
 use swarmlet_core::state::State;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
@@ -34,7 +35,7 @@ impl Attempt<'_> {
     pub(super) async fn volumes(&self, known: Option<&BackupSet>) -> Vec<(String, String)> {
         let state = self.raft.state();
         let mut groups = BTreeMap::<_, (Vec<_>, Vec<_>)>::new();
-        for (name, method) in marked(&state) {
+        for (name, method) in planned(&state) {
             if known.is_some_and(|set| set.items.contains_key(&Item::Volume(name.clone()))) {
                 continue;
             }
@@ -72,8 +73,12 @@ impl Attempt<'_> {
     ) -> Result<(), Failure> {
         let is_free = |state: &State| {
             let node = state.volume(name).and_then(|it| state.node(&it.node));
-            let may_start = dump.is_some() && node.is_some_and(Node::is_ready);
-            state.operation_on(name).is_none() && (!may_start || running_user(state, name).is_ok())
+            let may_start = dump.is_some()
+                && match MemberVolumes::of(state, name) {
+                    Some(members) => members.incomplete().is_none(),
+                    None => node.is_some_and(Node::is_ready),
+                };
+            state.operation_on(name).is_none() && (!may_start || dump_source(state, name).is_ok())
         };
         let mut states = self.raft.watch_state();
         // After the time limit, the backup says what is in its way.

@@ -7,9 +7,10 @@ use std::time::{Duration, SystemTime};
 use swarmlet_archive::sealed::{self, Header, Key};
 use swarmlet_core::model::{
     BackupNote, Dump, EngineNetwork, LastBackup, Operation, OperationAction as Action,
-    OperationPhase as Phase, Volume,
+    OperationPhase as Phase, Task, Volume,
 };
-use swarmlet_core::operations::{plan_backup, running_user};
+use swarmlet_core::operations::members::{backup_name, backup_record, check_dump, dump_source};
+use swarmlet_core::operations::plan_backup;
 use swarmlet_core::schema;
 use swarmlet_core::state::State;
 use swarmlet_proto::v1;
@@ -47,6 +48,13 @@ pub struct VolumeBackup {
     pub max_stop: Duration,
 }
 
+/// Where and how a dump is made.
+pub(super) struct DumpSource<'a> {
+    pub(super) task: &'a Task,
+    pub(super) volume: String,
+    pub(super) script: &'a str,
+}
+
 impl VolumeBackup {
     /// The default of [`stall`](Self::stall). A dump may wait for the lock of a migration.
     pub const STALL: Duration = Duration::from_secs(600);
@@ -77,7 +85,27 @@ impl Volumes {
     ) -> Result<(W, BackupNote, VolumeDone)> {
         let (state, at) = (self.free(&request.name).await?, self.raft.now());
         let (writer, mut done) = match &request.dump {
-            Some(dump) => self.dump(&state, request, dump, key, output).await?,
+            Some(dump) => {
+                let (task, volume) = dump_source(&state, &request.name)?;
+                let script = if state
+                    .service(&task.service)
+                    .is_some_and(|service| service.spec.has_primary())
+                {
+                    Dump::primary_script(&dump.command)
+                } else {
+                    Dump::dump_script(&dump.command)
+                };
+                let source = DumpSource {
+                    task,
+                    volume,
+                    script,
+                };
+                let dumped = self
+                    .dump(&state, &source, dump, request.stall, key, output)
+                    .await;
+                check_dump(&state, &*self.current().await, &request.name)?;
+                dumped?
+            }
             None => self.files(&state, request, key, output).await?,
         };
         let (output, summary) = blocking(move || writer.finish().map_err(failed)).await?;
@@ -88,7 +116,9 @@ impl Volumes {
         );
         let note = BackupNote {
             volume: name.clone(),
-            data: state.volume(name).map(Volume::data).unwrap_or_default(),
+            data: backup_record(&state, name)
+                .map(Volume::data)
+                .unwrap_or_default(),
             backup: LastBackup {
                 at,
                 bytes: summary.bytes,
@@ -99,23 +129,23 @@ impl Volumes {
         Ok((output, note, done))
     }
 
-    async fn dump<W: Write + Send + 'static>(
+    pub(super) async fn dump<W: Write + Send + 'static>(
         &self,
         state: &State,
-        request: &VolumeBackup,
+        source: &DumpSource<'_>,
         dump: &Dump,
+        stall: Duration,
         key: &Key,
         output: W,
     ) -> Result<(sealed::Writer<W>, VolumeDone)> {
-        let name = &request.name;
-        let task = running_user(state, name)?;
+        let (name, task) = (&source.volume, source.task);
         let home = planned(task.node.as_ref())?;
         let mut node = self.connect(&home).await?;
         let place = format!("{} on {}", task.name(), node.hostname);
         self.note(format!("making a dump of volume {name} in task {place}"));
         let program = v1::VolumeProgram {
-            stall_ms: u64::try_from(request.stall.as_millis()).unwrap_or(u64::MAX),
-            ..program(task, name, Dump::dump_script(&dump.command))
+            stall_ms: u64::try_from(stall.as_millis()).unwrap_or(u64::MAX),
+            ..program(task, name, source.script)
         };
         let mut all = BTreeMap::from([
             (DUMP.to_owned(), dump.command.clone()),
@@ -135,7 +165,7 @@ impl Volumes {
                 all.insert(LISTENER.to_owned(), seen.listener.to_string());
             }
         }
-        let header = header(state, sealed::Kind::Dump, name, all);
+        let header = header(state, sealed::Kind::Dump, &backup_name(state, name), all);
         node.send(recorded(state, name, Kind::Dump(program)))
             .await?;
         let writer = seal(&mut node, header, key.clone(), output).await?;
@@ -215,7 +245,7 @@ fn header(
     name: &str,
     mut labels: BTreeMap<String, String>,
 ) -> Header {
-    let data = state.volume(name).map(|it| it.data().0.to_string());
+    let data = backup_record(state, name).map(|it| it.data().0.to_string());
     labels.extend(data.map(|data| (DATA.to_owned(), data)));
     Header {
         kind,

@@ -8,6 +8,7 @@ use swarmlet_core::model::{
     Operation, OperationAction as Action, OperationId, OperationKind, OperationPhase as Phase,
     OperationStep, TaskStatus, Version, cut,
 };
+use swarmlet_core::operations::members::MemberVolumes;
 use swarmlet_core::operations::{INSTALL_WITHIN, LEASE, Plan, companions, restarted, stranded};
 use swarmlet_core::schema::{self, Asked, FEATURES};
 use swarmlet_core::state::State;
@@ -49,7 +50,11 @@ impl Volumes {
     /// a restore or a move, the request may be outdated, so `apply` refuses it.
     pub(super) async fn free(&self, name: &str) -> Result<Arc<State>> {
         let state = self.current().await;
-        let volumes = companions(&state, name);
+        let mut volumes = companions(&state, name);
+        let members = MemberVolumes::of(&state, name)
+            .into_iter()
+            .flat_map(MemberVolumes::records);
+        volumes.extend(members.map(|volume| volume.name.clone()));
         let busy = |state: &State| {
             let mut others = volumes.iter().filter_map(|it| state.operation_on(it));
             let other =

@@ -18,6 +18,7 @@ use super::backup::{BYTES, DUMP, LISTENER, LOAD, SERVICE};
 use super::driver::short;
 use super::node::{NOTHING, NodeLink, any_copy, program, recorded, staged};
 use super::opened::Opened;
+use super::primary::is_for_primary;
 use super::{Result, VolumeError, VolumeRestore, Volumes, failed, planned, size};
 
 /// How long a server may take until it listens. Its first start creates a database, and runs the user's scripts.
@@ -57,7 +58,10 @@ pub(super) struct Loading {
     listener: VolumeListener,
     /// The space of the volume at that time.
     original_bytes: Option<u64>,
-    skips_failed: bool,
+    /// The settings for a named pair.
+    variables: String,
+    /// Whether it rehearses a load into a primary.
+    is_for_primary: bool,
     allows_empty: bool,
     /// Whether the passwords of the replaced database precede the dump.
     has_passwords: bool,
@@ -76,7 +80,11 @@ impl Loading {
         if !opened.is_dump() {
             return Ok(None);
         }
-        let loader = Loader::of(state, &request.name, opened.label(SERVICE))?;
+        let mut loader = Loader::of(state, &request.name, opened.label(SERVICE))?;
+        let is_for_primary = is_for_primary(state, request, opened);
+        if is_for_primary {
+            loader.use_plain_postgres();
+        }
         let carried = request.load_with.as_deref().or(opened.label(LOAD));
         let Some(command) = carried.map(str::to_owned).or_else(|| loader.command()) else {
             return Err(failed(format_args!(
@@ -111,7 +119,8 @@ impl Loading {
                 .command()
                 .filter(|it| *it != command && request.load_with.is_none()),
             original_bytes: opened.label(BYTES).and_then(|bytes| bytes.parse().ok()),
-            skips_failed: request.skips_failed,
+            variables: pair_variables(loader.service(), request),
+            is_for_primary,
             allows_empty: request.allows_empty,
             has_passwords: false,
             command,
@@ -135,15 +144,27 @@ impl Loading {
         if !Dump::is_pair(&self.command) {
             return self.command.clone();
         }
-        let flag = |is_set| if is_set { "1" } else { "" };
-        format!(
-            "SWARMLET_SERVICE='{}' SWARMLET_SKIP_FAILED={} SWARMLET_PASSWORDS={}\n{}",
-            self.service,
-            flag(self.skips_failed),
-            flag(self.has_passwords),
+        let script = if self.is_for_primary {
+            Dump::PRIMARY_LOAD
+        } else {
             Dump::load_script(&self.command)
+        };
+        let passwords = if self.has_passwords { "1" } else { "" };
+        format!(
+            "{} SWARMLET_PASSWORDS={passwords}\n{script}",
+            self.variables
         )
     }
+}
+
+pub(super) fn pair_variables(service: &str, request: &VolumeRestore) -> String {
+    let skips = if request.skips_failed { "1" } else { "" };
+    format!("SWARMLET_SERVICE='{service}' SWARMLET_SKIP_FAILED={skips}")
+}
+
+/// The report of a named pair that has failed only for secondary objects.
+pub(super) fn failed_objects(error: &str) -> Option<&str> {
+    Some(error.split_once(ONLY_SECONDARY)?.1)
 }
 
 impl Volumes {
@@ -279,8 +300,7 @@ impl Volumes {
         operation: &Operation,
     ) -> VolumeError {
         let error = error.to_string();
-        let objects = error.split_once(ONLY_SECONDARY);
-        if let Some((_, objects)) = objects.filter(|_| Dump::is_pair(&loading.command)) {
+        if let Some(objects) = failed_objects(&error).filter(|_| Dump::is_pair(&loading.command)) {
             return failed(format_args!(
                 "{objects}. The volume is unchanged: to load the rows without these objects, run {}",
                 loader::retry_command(operation.kind, &loading.volume, "--skip-failed")

@@ -16,6 +16,7 @@ mod loading;
 mod moving;
 mod node;
 mod opened;
+mod primary;
 mod restore;
 mod service;
 mod stored;
@@ -58,6 +59,7 @@ pub struct Volumes {
     max_wait: Duration,
     /// The client that gets notes about the progress.
     client: Option<Outlet>,
+    client_input: primary::ClientInput,
 }
 
 /// Why an operation did not succeed. The texts are complete, and meant for the user.
@@ -108,6 +110,7 @@ impl Volumes {
             stop,
             max_wait: swarmlet_core::operations::MAX_WAIT,
             client: None,
+            client_input: primary::ClientInput::default(),
         }
     }
 

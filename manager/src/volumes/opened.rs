@@ -6,8 +6,9 @@ use std::time::UNIX_EPOCH;
 
 use swarmlet_archive::sealed::{self, Header, Key};
 use swarmlet_core::backup_sets::presumed_data;
-use swarmlet_core::model::{Timestamp, Volume};
+use swarmlet_core::model::{Dump, Timestamp, Volume};
 use swarmlet_core::operations::loader::Loader;
+use swarmlet_core::operations::members::MemberVolumes;
 use swarmlet_core::state::State;
 use swarmlet_proto::v1;
 
@@ -64,6 +65,14 @@ impl Opened {
 
 /// Whether a backup is a dump that no service of the state can load without a user.
 pub(crate) fn lacks_load(state: &State, header: &Header) -> bool {
+    if let Some(members) = MemberVolumes::of(state, &header.name) {
+        let load = members
+            .dump()
+            .and_then(|dump| header.labels.get(LOAD).cloned().or(dump.load));
+        return header.kind != sealed::Kind::Dump
+            || load.as_deref() != Some(Dump::POSTGRES)
+            || members.service.spec.mode.replicas() == Some(0);
+    }
     let dumped_by = header.labels.get(SERVICE).map(String::as_str);
     let can_load = |loader: Loader| header.labels.contains_key(LOAD) || loader.command().is_some();
     header.kind == sealed::Kind::Dump

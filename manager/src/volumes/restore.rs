@@ -22,12 +22,13 @@ use super::driver::{Driven, new_operation};
 use super::loading::Loading;
 use super::node::{NOTHING, NodeLink, any_copy, program, recorded, staged};
 use super::opened::{Opened, open, send};
+use super::primary::{check_cluster_dump, is_for_primary};
 use super::{
     Result, VolumeDone, VolumeError, Volumes, blocking, failed, named_node, planned, seconds, size,
 };
 
 /// The default time limit for a load if the volume is lost. Giving up sooner would bring no task back.
-const LONGEST_LOAD: Duration = Duration::from_secs(24 * 3600);
+pub(super) const LONGEST_LOAD: Duration = Duration::from_secs(24 * 3600);
 
 /// What to restore, and where.
 #[derive(Debug, Clone)]
@@ -50,6 +51,10 @@ pub struct VolumeRestore {
     pub skips_failed: bool,
     /// Whether the load of a dump may leave next to nothing, and whether files may lack the data of an image's `VOLUME`.
     pub allows_empty: bool,
+    /// Whether a load into a primary may replace the present data without a dump of it.
+    pub skips_safety_dump: bool,
+    /// Whether a restored cluster asks for it, and no user.
+    pub is_automatic: bool,
     /// Whether existing data may be replaced.
     pub replace: bool,
     /// The restore fails if the tasks take longer to stop.
@@ -68,6 +73,8 @@ impl VolumeRestore {
             is_rehearsal: false,
             skips_failed: false,
             allows_empty: false,
+            skips_safety_dump: false,
+            is_automatic: false,
             replace: true,
             max_stop: Operation::MAX_STOP,
         }
@@ -87,7 +94,11 @@ impl Volumes {
         input: impl Read + Send + 'static,
     ) -> Result<VolumeDone> {
         let key = key.clone();
-        let opened = blocking(move || open(input, &key)).await?;
+        let mut opened = blocking(move || open(input, &key)).await?;
+        let is_for_primary = is_for_primary(&*self.current().await, request, &opened);
+        if is_for_primary && request.load.is_none() {
+            opened = check_cluster_dump(opened).await?;
+        }
         match (opened.header.as_ref().map(|it| it.kind), &request.load) {
             (Some(sealed::Kind::Cluster | sealed::Kind::Images), _) => Err(failed(
                 "this is the backup of a cluster: use `swarmlet cluster restore`",
@@ -101,6 +112,7 @@ impl Volumes {
             (_, Some(pair)) if Dump::is_pair(pair) => Err(failed(format_args!(
                 "--load {pair} would first delete all databases of the running task: use --load-with {pair}"
             ))),
+            _ if is_for_primary => Box::pin(self.load_primary(request, opened)).await,
             (_, Some(command)) => Box::pin(self.load(request, command, opened)).await,
             (_, None) => Box::pin(self.replace(request, opened)).await,
         }
@@ -301,7 +313,7 @@ impl Volumes {
     }
 
     /// Brings all of a backup to the node, next to the volume: the unpacked files, or the dump.
-    async fn stage(
+    pub(super) async fn stage(
         &self,
         operation: &Operation,
         opened: Opened,

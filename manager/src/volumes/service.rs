@@ -4,16 +4,18 @@ use std::time::Duration;
 
 use swarmlet_archive::sealed::Key;
 use swarmlet_aws::store::Store;
-use swarmlet_core::backup_schedule::{marked, usual_place};
+use swarmlet_core::backup_schedule::{planned, usual_place};
 use swarmlet_core::backup_sets::{self, Item};
 use swarmlet_core::command::Command;
 use swarmlet_core::model::{BackupMethod, Dump, Location};
+use swarmlet_core::operations::members::{backup_name, backup_record};
 use swarmlet_proto::bulk::{self, Answer, Link};
 use swarmlet_proto::v1;
 use swarmlet_proto::v1::volume_data_server::VolumeData;
 use swarmlet_proto::v1::volume_progress::Kind;
 use tonic::{Request, Response, Status, Streaming};
 
+use super::primary::ClientInput;
 use super::{
     Result, VolumeBackup, VolumeDone, VolumeError, VolumeMove, VolumeRestore, Volumes, blocking,
     failed,
@@ -81,6 +83,7 @@ impl Volumes {
         let (guard, stop) = (link.guard(), self.stop.clone());
         let volumes = Self {
             client: Some(client.clone()),
+            client_input: ClientInput::default(),
             ..self.clone()
         };
         let work = work(volumes, link);
@@ -108,11 +111,14 @@ impl Volumes {
 }
 
 async fn back_up(volumes: Volumes, mut link: Link) -> Result<v1::VolumeDone> {
-    let asked: v1::BackUpVolumeRequest = link.input.message().await.map_err(failed)?;
+    let mut asked: v1::BackUpVolumeRequest = link.input.message().await.map_err(failed)?;
     let volumes = volumes.waiting(asked.max_wait_ms);
     let state = volumes.raft.state();
+    if asked.dump.is_some() {
+        asked.name = backup_name(&state, &asked.name);
+    }
     let mut dump = asked.dump.map(|it| Dump::new(&it, asked.load.as_deref()));
-    if let Some(BackupMethod::Dump(mark)) = marked(&state).remove(&asked.name)
+    if let Some(BackupMethod::Dump(mark)) = planned(&state).remove(&asked.name)
         && let Some(dump) = dump.as_mut().filter(|it| it.command == mark.command)
     {
         dump.load = dump.load.take().or(mark.load);
@@ -166,11 +172,14 @@ async fn restore(volumes: Volumes, mut link: Link) -> Result<v1::VolumeDone> {
         is_rehearsal: asked.is_rehearsal,
         skips_failed: asked.skips_failed,
         allows_empty: asked.allows_empty,
+        skips_safety_dump: asked.skips_safety_dump,
+        is_automatic: false,
         replace: asked.replace,
         max_stop: Duration::from_millis(asked.max_stop_ms),
     };
+    volumes.client_input.replace(Some(link.input));
     let given = match asked.location.as_deref() {
-        None => return Ok(message(volumes.restore(&request, &key, link.input.reader()).await?)),
+        None => return Ok(message(volumes.restore(&request, &key, volumes.client_input.upload()).await?)),
         Some("") => usual_place(&*volumes.current().await, &asked.name).ok_or_else(|| {
             failed("the cluster has no scheduled backups, and no known backup in a bucket: specify a file or \
                 s3://BUCKET/PREFIX")
@@ -216,9 +225,8 @@ async fn restore_stored(
         done => {
             let mut done = done?;
             let state = volumes.raft.state();
-            let lacks = state
-                .volume(&asked.name)
-                .is_some_and(|it| it.last_backup.is_none());
+            let lacks =
+                backup_record(&state, &asked.name).is_some_and(|it| it.last_backup.is_none());
             if let Some(note) = note.filter(|_| lacks) {
                 volumes.record(note, &mut VolumeDone::default()).await;
             }

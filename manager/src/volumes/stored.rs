@@ -6,6 +6,7 @@ use swarmlet_aws::store::{Store, StoreError};
 use swarmlet_core::backup_sets::{self, Content, History, Item, Saved};
 use swarmlet_core::command::Command;
 use swarmlet_core::model::{BackupNote, LastBackup, Location, Operation};
+use swarmlet_core::operations::members::{MemberVolumes, backup_name, backup_record};
 use swarmlet_core::operations::plan_question;
 use swarmlet_core::schema;
 use swarmlet_proto::v1;
@@ -27,6 +28,16 @@ impl Volumes {
     ) -> Result<VolumeDone> {
         let (name, key) = (&request.name, (self.key)(&self.raft.state())?);
         let set = Some(place).filter(|it| !backup_sets::names_object(it));
+        if set.is_some()
+            && request.dump.is_none()
+            && MemberVolumes::of(&self.raft.state(), name).is_some()
+        {
+            // They would count as the newest backup of the service.
+            return Err(failed(format_args!(
+                "volume {name} belongs to a service with a primary, which cannot be restored from files: make a dump, \
+                 with --dump or x-backup"
+            )));
+        }
         let item = Item::Volume(name.clone()).name();
         let location = set.map_or(place.clone(), |set| set.join(&item));
         let upload = store.put(&location).await?.blocking();
@@ -47,7 +58,10 @@ impl Volumes {
     /// The size of a larger backup that is still kept. A second small backup does not mean that the data is back.
     async fn still_shrunk(&self, store: &Store, name: &str, new: &Location) -> Option<u64> {
         let state = self.raft.state();
-        state.volume(name)?.last_backup.as_ref()?.shrunk_from?;
+        backup_record(&state, name)?
+            .last_backup
+            .as_ref()?
+            .shrunk_from?;
         let prefix = &state.backup_schedule()?.destination;
         let history = self.history(store, prefix, name).await.ok()?;
         let saved = history.all().find(|it| it.location == *new)?;
@@ -57,9 +71,12 @@ impl Volumes {
     /// Tells the cluster about a backup that is stored, and the user if it has shrunk.
     pub(super) async fn record(&self, mut note: BackupNote, done: &mut VolumeDone) {
         let state = self.raft.state();
-        let volume = state
-            .volume(&note.volume)
-            .filter(|it| it.data() == note.data);
+        if !note.backup.is_dump && MemberVolumes::of(&state, &note.volume).is_some() {
+            let warning =
+                "the files of one member are no backup of its service: make one with --dump";
+            return done.warnings.push(warning.to_owned());
+        }
+        let volume = backup_record(&state, &note.volume).filter(|it| it.data() == note.data);
         note.backup = note
             .backup
             .following(volume.and_then(|it| it.last_backup.as_ref()));
@@ -89,10 +106,16 @@ impl Volumes {
         name: &str,
     ) -> Result<History> {
         let (sets, state) = (store.sets(prefix).await?, self.raft.state());
+        let name = &backup_name(&state, name);
         let own = state.cluster().map(|cluster| &cluster.id);
         let newest = backup_sets::newest(prefix, &sets, &Item::Volume(name.to_owned()), own);
         let cluster = &newest.map_err(failed)?.cluster;
-        Ok(History::new(&sets, cluster, name, state.volume(name)))
+        Ok(History::new(
+            &sets,
+            cluster,
+            name,
+            backup_record(&state, name),
+        ))
     }
 
     /// The backup below a prefix that a request means, with the reasons to doubt it.
@@ -129,9 +152,7 @@ impl Volumes {
             )
         });
         let state = self.raft.state();
-        let last = state
-            .volume(&asked.name)
-            .and_then(|it| it.last_backup.as_ref());
+        let last = backup_record(&state, &asked.name).and_then(|it| it.last_backup.as_ref());
         let is_elsewhere =
             |it: &&LastBackup| !it.location.starts_with(&prefix.join("").to_string());
         let is_listed = |last: &LastBackup| {

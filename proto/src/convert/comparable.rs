@@ -122,6 +122,8 @@ const LATER: &[(u32, &Path)] = &[
     // node_volumes.volumes.stamp.data and volumes.outdated_until
     (4, &[100, 3, 490, 4]),
     (4, &[500, 452]),
+    // volumes.incomplete. It has no feature: only services with a primary check get it.
+    (5, &[500, 620]),
     // networks.spec.mtu
     (2, &[400, 4, 5]),
     // notifier

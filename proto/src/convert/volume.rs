@@ -1,17 +1,18 @@
 //! Converts volumes.
 
 use swarmlet_core::model::{
-    BackupNote, LastBackup, NodeVolumes, ReportedVolume, Volume, VolumeCopy, VolumeList,
-    VolumeRemoval, VolumeReport, VolumeStamp,
+    BackupNote, IncompleteData, LastBackup, NodeVolumes, ReportedVolume, Volume, VolumeCopy,
+    VolumeList, VolumeRemoval, VolumeReport, VolumeStamp,
 };
 
 use super::field::{nested, record};
 use crate::v1;
 
 record!(Volume {
-    name, version, hostname, is_per_node, identity, last_backup;
+    name, version, hostname, is_per_node, identity, last_backup, incomplete;
     created_at = created_at_ms, node = node_id, data_since = data_since_ms, outdated_until = outdated_until_ms
 });
+record!(IncompleteData { is_partly_loaded, safety_dump; since = since_ms });
 record!(LastBackup { location, bytes, is_dump, shrunk_from, warnings; at = at_ms });
 record!(BackupNote { volume, backup; data = data_ms });
 record!(ReportedVolume {
@@ -37,4 +38,4 @@ record!(VolumeList {
     refused
 });
 record!(VolumeCopy { name, identity; node = node_id });
-nested!(LastBackup, ReportedVolume, VolumeRemoval);
+nested!(IncompleteData, LastBackup, ReportedVolume, VolumeRemoval);

@@ -3681,6 +3681,17 @@ pub struct Volume {
     pub last_backup: ::core::option::Option<LastBackup>,
     #[prost(uint64, optional, tag = "452")]
     pub outdated_until_ms: ::core::option::Option<u64>,
+    #[prost(message, optional, tag = "620")]
+    pub incomplete: ::core::option::Option<IncompleteData>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct IncompleteData {
+    #[prost(uint64, tag = "1")]
+    pub since_ms: u64,
+    #[prost(bool, tag = "2")]
+    pub is_partly_loaded: bool,
+    #[prost(string, optional, tag = "3")]
+    pub safety_dump: ::core::option::Option<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LastBackup {
@@ -21439,6 +21450,9 @@ pub struct RestoreVolumeRequest {
     /// Whether the load of a dump may leave next to nothing.
     #[prost(bool, tag = "455")]
     pub allows_empty: bool,
+    /// Whether a load into a primary may replace the present data without a dump of it.
+    #[prost(bool, tag = "620")]
+    pub skips_safety_dump: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct MoveVolumeRequest {
@@ -21456,7 +21470,7 @@ pub struct MoveVolumeRequest {
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct VolumeProgress {
-    #[prost(oneof = "volume_progress::Kind", tags = "1, 2, 3, 450, 451")]
+    #[prost(oneof = "volume_progress::Kind", tags = "1, 2, 3, 450, 451, 620")]
     pub kind: ::core::option::Option<volume_progress::Kind>,
 }
 /// Nested message and enum types in `VolumeProgress`.
@@ -21477,6 +21491,9 @@ pub mod volume_progress {
         /// Nothing has changed, because several backups could be meant. The client may repeat the request with `set`.
         #[prost(message, tag = "451")]
         Choices(super::VolumeChoices),
+        /// A body follows. The client stores it in a new file of this name, and then sends an empty message.
+        #[prost(string, tag = "620")]
+        SafetyDump(::prost::alloc::string::String),
     }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]

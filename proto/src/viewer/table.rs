@@ -30,7 +30,7 @@ pub(super) static MESSAGES: &[&[(u32, Rule)]] = &[
     &[(1, Message(24)), (11, Shown), (12, Shown), (13, Message(94))], // Placement
     &[(1, Hidden), (2, Shown), (3, Hidden)], // Constraint
     &[(1, Shown), (2, Hidden)], // Attachment
-    &[(1, Shown), (2, Hidden), (3, Hidden), (4, Hidden), (5, Labels), (6, Message(27)), (9, Message(31)), (12, Message(36)), (30, Message(41)), (230, Message(140)), (300, Message(30)), (340, Message(94)), (450, Message(35)), (451, Message(35)), (550, Message(28))], // ContainerSpec
+    &[(1, Shown), (2, Hidden), (3, Hidden), (4, Hidden), (5, Labels), (6, Message(27)), (9, Message(31)), (12, Message(36)), (30, Message(41)), (230, Message(141)), (300, Message(30)), (340, Message(94)), (450, Message(35)), (451, Message(35)), (550, Message(28))], // ContainerSpec
     &[(1, Hidden), (2, Hidden), (3, Hidden), (4, Hidden), (5, Shown), (6, Shown), (190, Hidden), (480, Hidden)], // ContainerSettings
     &[(1, Hidden), (2, Hidden), (3, Hidden), (8, Hidden), (11, Message(29))], // EngineOptions
     &[(1, Shown), (2, Shown), (3, Shown), (4, Shown), (5, Shown), (6, Shown), (7, Shown), (8, Hidden), (9, Hidden), (10, Hidden), (11, Hidden), (20, Shown)], // EngineSettings
@@ -127,55 +127,56 @@ pub(super) static MESSAGES: &[&[(u32, Rule)]] = &[
     &[(1, Hidden)], // FileContent
     &[(1, Shown), (2, Shown), (3, Message(122))], // ListCertificatesResponse
     &[(1, Shown), (2, Shown), (3, Shown), (4, Shown), (5, Shown), (6, Shown), (7, Shown), (8, Prose)], // CertificateView
-    &[(1, Shown), (2, Message(124)), (100, Message(126)), (180, Message(130)), (450, Message(130)), (490, Prose)], // ListVolumesResponse
-    &[(1, Shown), (2, Shown), (3, Shown), (4, Shown), (5, Shown), (6, Shown), (100, Shown), (450, Shown), (451, Message(125)), (452, Shown)], // Volume
+    &[(1, Shown), (2, Message(124)), (100, Message(127)), (180, Message(131)), (450, Message(131)), (490, Prose)], // ListVolumesResponse
+    &[(1, Shown), (2, Shown), (3, Shown), (4, Shown), (5, Shown), (6, Shown), (100, Shown), (450, Shown), (451, Message(126)), (452, Shown), (620, Message(125))], // Volume
+    &[(1, Shown), (2, Shown)], // IncompleteData
     &[(1, Shown), (2, Shown), (3, Shown), (4, Shown), (5, Shown), (6, Prose)], // LastBackup
-    &[(1, Shown), (2, Shown), (3, Message(127)), (4, Shown), (5, Shown), (6, Message(129))], // NodeVolumes
-    &[(1, Shown), (2, Shown), (4, Shown), (490, Message(128))], // ReportedVolume
+    &[(1, Shown), (2, Shown), (3, Message(128)), (4, Shown), (5, Shown), (6, Message(130))], // NodeVolumes
+    &[(1, Shown), (2, Shown), (4, Shown), (490, Message(129))], // ReportedVolume
     &[(1, Shown), (2, Shown), (3, Shown), (4, Shown)], // VolumeStamp
     &[(1, Shown), (2, Shown), (3, Shown), (4, Prose)], // VolumeRemoval
     &[(1, Shown), (2, Shown), (3, Shown), (4, Shown), (5, Shown), (6, Shown), (7, Shown), (8, Shown), (9, Shown), (10, Shown), (11, Shown), (12, Prose), (13, Shown), (180, Shown), (450, Shown), (451, Shown), (490, Shown)], // Operation
-    &[(1, Message(132)), (2, Shown), (3, Shown), (4, Shown)], // BackupScheduleResponse
-    &[(1, Shown), (2, Shown), (3, Shown), (4, Shown), (5, Shown), (6, Shown), (7, Shown), (8, Message(134)), (9, Message(135)), (10, Shown), (480, Message(133)), (481, Shown)], // BackupSchedule
+    &[(1, Message(133)), (2, Shown), (3, Shown), (4, Shown)], // BackupScheduleResponse
+    &[(1, Shown), (2, Shown), (3, Shown), (4, Shown), (5, Shown), (6, Shown), (7, Shown), (8, Message(135)), (9, Message(136)), (10, Shown), (480, Message(134)), (481, Shown)], // BackupSchedule
     &[(1, Shown), (2, Shown), (3, Shown)], // BackupTime
     &[(1, Shown), (2, Shown), (3, Shown), (4, Shown)], // GoodBackup
     &[(1, Shown), (2, Shown), (3, Prose)], // BackupFailure
-    &[(1, Message(137)), (2, Prose), (470, Values(&Prose))], // ImageList
-    &[(1, Message(138)), (2, Shown), (3, Shown), (4, Shown), (5, Shown), (6, Shown)], // ListedImage
-    &[(1, Shown), (2, Message(140)), (3, Shown), (4, Shown), (5, Shown), (6, Message(139))], // StoredImage
+    &[(1, Message(138)), (2, Prose), (470, Values(&Prose))], // ImageList
+    &[(1, Message(139)), (2, Shown), (3, Shown), (4, Shown), (5, Shown), (6, Shown)], // ListedImage
+    &[(1, Shown), (2, Message(141)), (3, Shown), (4, Shown), (5, Shown), (6, Message(140))], // StoredImage
     &[(1, Shown), (2, Shown)], // StackBuild
-    &[(1, Message(141))], // ImageContent
+    &[(1, Message(142))], // ImageContent
     &[(1, Message(94)), (2, Shown), (3, Shown)], // ImageVariant
-    &[(1, Shown), (2, Message(143)), (3, Message(144))], // ReadEventsResponse
+    &[(1, Shown), (2, Message(144)), (3, Message(145))], // ReadEventsResponse
     &[(1, Shown), (2, Shown)], // MissingEvents
     &[(1, Shown), (2, Shown), (3, Shown), (4, Shown), (5, Shown), (6, Shown), (7, Shown), (8, Shown), (9, Details), (10, Prose)], // Event
-    &[(1, Message(146))], // ListFindingsResponse
+    &[(1, Message(147))], // ListFindingsResponse
     &[(1, Shown), (2, Shown), (3, Prose), (4, Prose), (5, Shown), (6, Shown), (7, Prose), (9, Shown), (10, Shown)], // Finding
     &[(1, Shown), (2, Prose), (3, Shown), (4, Shown)], // NotifierStatus
-    &[(1, Message(150)), (2, Message(151)), (3, Prose), (4, Message(149))], // ReadLogsResponse
+    &[(1, Message(151)), (2, Message(152)), (3, Prose), (4, Message(150))], // ReadLogsResponse
     &[(1, Shown)], // LogHeader
     &[(1, Shown), (2, Shown), (3, Shown), (4, Shown), (5, Shown), (6, Shown), (300, Shown)], // LogSource
-    &[(1, Message(152))], // LogLines
+    &[(1, Message(153))], // LogLines
     &[(1, Shown), (2, Shown), (3, Shown), (4, Shown)], // LogLine
-    &[(1, Message(154)), (2, Values(&Message(156))), (3, Values(&Message(156))), (4, Shown)], // ReadUsageResponse
+    &[(1, Message(155)), (2, Values(&Message(157))), (3, Values(&Message(157))), (4, Shown)], // ReadUsageResponse
     &[(1, Shown), (2, Shown), (3, Shown), (490, Shown)], // TaskCpu
-    &[(1, Shown), (2, Message(156)), (3, Values(&Shown))], // ReadHistoryResponse
+    &[(1, Shown), (2, Message(157)), (3, Values(&Shown))], // ReadHistoryResponse
     &[(1, Shown), (2, Shown), (3, Shown), (4, Shown), (5, Shown), (6, Shown), (7, Shown), (8, Shown)], // UsagePoint
 ];
 
 /// The message with which an RPC answers.
 pub(super) static ANSWERS: &[(&str, usize)] = &[
-    ("Logs/ReadLogs", 148),
-    ("BackupSchedules/ConfigureBackups", 131),
-    ("BackupSchedules/InspectBackups", 131),
+    ("Logs/ReadLogs", 149),
+    ("BackupSchedules/ConfigureBackups", 132),
+    ("BackupSchedules/InspectBackups", 132),
     ("LocalBalancer/BalancerStatus", 113),
     ("Local/Info", 83),
-    ("Events/ReadEvents", 142),
-    ("Notifications/SetNotifyUrl", 147),
-    ("Notifications/TestNotifier", 147),
-    ("Notifications/InspectNotifier", 147),
-    ("Notifications/SetPingUrl", 147),
-    ("Notifications/ListFindings", 145),
+    ("Events/ReadEvents", 143),
+    ("Notifications/SetNotifyUrl", 148),
+    ("Notifications/TestNotifier", 148),
+    ("Notifications/InspectNotifier", 148),
+    ("Notifications/SetPingUrl", 148),
+    ("Notifications/ListFindings", 146),
     ("Control/InspectCluster", 85),
     ("Control/ListNodes", 88),
     ("Control/ListServices", 45),
@@ -185,7 +186,7 @@ pub(super) static ANSWERS: &[(&str, usize)] = &[
     ("Control/ListVolumes", 123),
     ("Control/ListCertificates", 121),
     ("Control/ListTasks", 67),
-    ("Images/ListImages", 136),
-    ("Usage/ReadUsage", 153),
-    ("Usage/ReadHistory", 155),
+    ("Images/ListImages", 137),
+    ("Usage/ReadUsage", 154),
+    ("Usage/ReadHistory", 156),
 ];

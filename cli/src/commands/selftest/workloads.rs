@@ -224,7 +224,7 @@ async fn move_volume<'a>(
             output,
             call(stack.client.volume_data().relocate(frames)).await?,
         );
-        follow(&mut link.input, None, true).await
+        follow(&mut link.input, &link.output, None, true).await
     };
     let ended = timeout(stack.timeout, moving)
         .await

@@ -34,6 +34,7 @@ use crate::backup_sets::{BackupSet, History};
 use crate::model::{
     BackupSchedule, DestinationState, LastBackup, LostSet, MissingBackup, NodeId, Timestamp, Volume,
 };
+use crate::rules::members::backup_name;
 use crate::rules::{CHECKED_BACKUPS, is_in_force};
 use crate::state::State;
 
@@ -215,7 +216,12 @@ impl BackupSchedule {
     ) -> Option<MissingBackup> {
         let (cluster, last) = (state.cluster()?.id.as_str(), volume.last_backup.as_ref()?);
         let own = format!("{}/", self.destination.join(cluster));
-        let history = History::new(sets, cluster, &volume.name, Some(volume));
+        let history = History::new(
+            sets,
+            cluster,
+            &backup_name(state, &volume.name),
+            Some(volume),
+        );
         let exists = history
             .all()
             .any(|saved| saved.location.to_string() == last.location && saved.bytes >= last.bytes);

@@ -96,6 +96,9 @@ fn step(spec: &ServiceSpec, container: &ContainerSpec, mount: &Mount) -> String 
             ", because scheduled backups do not support this mount",
         ),
         Some(pair) => (pair, ""),
+        None if spec.has_primary() && mount.is_per_slot() => {
+            ("postgres", " (other databases need a dump command)")
+        }
         None if is_in_stack => ("true", ""),
         None => ("files", ""),
     };

@@ -45,6 +45,7 @@ use crate::model::{
     BackupFailure, BackupMethod, BackupSchedule, GoodBackup, InvalidSpec, Location, Part,
     Placeholder, Service, Timestamp, Version, cut, template,
 };
+use crate::rules::members::{MemberVolumes, backup_name, backup_record};
 use crate::state::State;
 pub use destination::{Mounts, Observation, last_backup};
 pub(crate) use marks::{UNCHECKED_REMEDY, unchecked_dumps};
@@ -143,11 +144,20 @@ pub fn marked(state: &State) -> BTreeMap<String, BackupMethod> {
     let tasks = state.tasks().filter(|it| it.is_member() && it.is_live());
     let in_use: BTreeSet<String> = tasks.flat_map(|task| task.volumes()).collect();
     for (name, method) in &mut marked {
-        if !in_use.contains(name) {
+        if !in_use.contains(name) && MemberVolumes::of(state, name).is_none() {
             *method = BackupMethod::Files;
         }
     }
     marked
+}
+
+/// The backups of the next set, by name. The members of a service with a primary share one.
+#[must_use]
+pub fn planned(state: &State) -> BTreeMap<String, BackupMethod> {
+    let marked = marked(state).into_iter();
+    marked
+        .map(|(name, method)| (backup_name(state, &name), method))
+        .collect()
 }
 
 /// Whether a service marks a volume, which need not have a record.
@@ -162,11 +172,11 @@ pub(crate) fn is_marked(state: &State, name: &str) -> bool {
 #[must_use]
 pub fn usual_place(state: &State, name: &str) -> Option<Location> {
     let scheduled = state.backup_schedule().map(|it| it.destination.clone());
-    let last = state.volume(name).and_then(|it| it.last_backup.as_ref());
+    let last = backup_record(state, name).and_then(|it| it.last_backup.as_ref());
     let last = last
         .filter(|it| !it.location.is_empty())
         .and_then(|it| crate::backup_sets::prefix_of(&it.location).parse().ok());
-    match marked(state).contains_key(name) {
+    match planned(state).contains_key(&backup_name(state, name)) {
         true => scheduled.or(last),
         false => last.or(scheduled),
     }

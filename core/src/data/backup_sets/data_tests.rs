@@ -66,6 +66,7 @@ fn history(text: &str, present: Option<u64>) -> History {
         identity: None,
         data_since: None,
         outdated_until: None,
+        incomplete: None,
         last_backup: None,
     });
     History::new(&listed(text), cluster().as_str(), "my.db", record.as_ref())

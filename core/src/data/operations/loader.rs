@@ -31,7 +31,7 @@ use std::time::Duration;
 
 use super::Refused;
 use crate::model::{
-    Attachment, BackupMethod, Constraint, ContainerSpec, EngineNetwork, ExtraHost, Mount,
+    Attachment, BackupMethod, Constraint, ContainerSpec, Dump, EngineNetwork, ExtraHost, Mount,
     MountKind, OneOff, OneOffCommand, Operation, OperationId, OperationKind, Service, ServiceId,
     ServiceMode, ServiceSpec, Task, TaskState, Timestamp, VolumeDriver, path_below,
 };
@@ -135,6 +135,21 @@ impl Loader {
         match marks.find(|(source, _)| bind_slot(source, &self.parent, self.slot) == volume)? {
             (_, BackupMethod::Dump(dump)) => dump.load,
             (_, BackupMethod::Files) => None,
+        }
+    }
+
+    /// Runs plain PostgreSQL from the image, in the place of a program that needs its peers.
+    pub fn use_plain_postgres(&mut self) {
+        for container in &mut self.parent.spec.task.containers {
+            let mut mounts = container.mounts.iter();
+            let mount = mounts.find(|mount| mount.source == self.volume && mount.is_written());
+            container.env.retain(|entry| !entry.starts_with("PGDATA="));
+            container
+                .env
+                .extend(mount.map(|mount| format!("PGDATA={}/verified", mount.target)));
+            container.entrypoint = ["sh", "-c"].map(str::to_owned).into();
+            container.args = vec![Dump::PLAIN_SERVER.to_owned()];
+            container.settings.stop_signal = Some("SIGTERM".to_owned());
         }
     }
 

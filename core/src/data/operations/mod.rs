@@ -20,6 +20,7 @@
 //! From `Stopping` on, the volumes are *held*. Their tasks count as displaced, so they drain and stop, and get
 //! replacements without a failure or a pause. The scheduler places no replacement, and records why.
 //! Before that, the driver waits for jobs and other work: see `work/mod.rs`.
+//! A service with a primary is restored without a stop: see [`members`].
 //!
 //! # Invariants
 //!
@@ -52,6 +53,7 @@
 pub mod loader;
 #[cfg(test)]
 mod loader_tests;
+pub mod members;
 mod plan;
 pub mod remains;
 mod restart;
@@ -72,8 +74,8 @@ use crate::state::State;
 use crate::volumes::{Presence, presence};
 
 pub use plan::{
-    Plan, Refused, check_fenced, companions, hostname, plan_backup, plan_load, plan_move,
-    plan_question, plan_restore, plan_verify, running_user, unused_name,
+    Plan, Refused, check_fenced, companions, hostname, plan_backup, plan_empty, plan_load,
+    plan_move, plan_question, plan_restore, plan_verify, running_user, unused_name,
 };
 pub use restart::{restarted, stranded};
 pub use work::{AwaitedWork, MAX_WAIT, awaited_work, bar_work};
@@ -163,6 +165,8 @@ pub(crate) fn deadlines(state: &State) -> impl Iterator<Item = Timestamp> {
                 false => Operation::KEPT_FOR,
             }),
         ]
+        .into_iter()
+        .chain(one.loads_primary().then(|| members::held_from(state, one)))
     })
 }
 
@@ -176,8 +180,12 @@ fn next(state: &State, operation: &Operation, now: Timestamp) -> Option<Operatio
             if let Some(error) = obstacle(state, operation, now) {
                 return Some(failure(Action::Abort, error));
             }
-            let has_stopped =
-                operation.phase == Phase::Stopping && state.users_of(operation).next().is_none();
+            let has_stopped = operation.phase == Phase::Stopping
+                && if operation.loads_primary() {
+                    members::are_clients_held(state, operation, now)
+                } else {
+                    state.users_of(operation).next().is_none()
+                };
             has_stopped.then(|| operation.step(Action::Confirm))
         }
         Phase::Installing => {
@@ -226,6 +234,11 @@ fn obstacle(state: &State, operation: &Operation, now: Timestamp) -> Option<Stri
     if !state.keeps_owner(operation) {
         return Some(format!("another node now has {}", operation.subject()));
     }
+    if operation.loads_primary()
+        && let Some(reason) = members::obstacle(state, operation)
+    {
+        return Some(reason);
+    }
     if now >= operation.renewed_at.after(LEASE) {
         let seconds = LEASE.as_secs();
         return Some(format!(
@@ -241,9 +254,12 @@ fn obstacle(state: &State, operation: &Operation, now: Timestamp) -> Option<Stri
             OperationKind::Restore => "`swarmlet volume restore --max-stop`",
             _ => "--max-stop",
         };
-        format!(
-            "timed out after the tasks were stopped for {seconds} s: allow more time with {flag}"
-        )
+        let held = if operation.loads_primary() {
+            "clients were held"
+        } else {
+            "tasks were stopped"
+        };
+        format!("timed out after the {held} for {seconds} s: allow more time with {flag}")
     })
 }
 

@@ -7,6 +7,7 @@ use crate::model::{
     Availability, Node, NodeId, NodeState, Operation, OperationId, OperationKind, OperationPhase,
     Role, RuntimeKind, Service, Task, TaskState, Timestamp, Version, Volume,
 };
+use crate::rules::members::{MemberVolumes, hinders_stop};
 use crate::state::State;
 use crate::{anonymous_data, inner_volumes, scheduler};
 
@@ -67,6 +68,7 @@ pub fn plan_backup(state: &State, name: &str) -> Result<Plan, Refused> {
         .filter(|names| names.iter().any(|it| it == name));
     check_certain(state, [name.to_owned()].into_iter().chain(groups.flatten()))?;
     check_restartable(state, name, owner)?;
+    refuse(hinders_stop(state, &[name.to_owned()]))?;
     refuse(anonymous_data::hinders_copy(state, name))?;
     Ok(Plan {
         kind: OperationKind::Backup,
@@ -91,6 +93,7 @@ pub fn plan_move(state: &State, name: &str, target: &Node) -> Result<Option<Plan
     let mut names = volumes.iter();
     refuse(names.find_map(|name| anonymous_data::hinders_move(state, name)))?;
     check_target(state, &volumes, target)?;
+    refuse(hinders_stop(state, &volumes))?;
     Ok(Some(Plan {
         kind: OperationKind::Move,
         volumes,
@@ -105,6 +108,27 @@ pub fn plan_move(state: &State, name: &str, target: &Node) -> Result<Option<Plan
 /// # Errors
 /// The target cannot run the volume's services, or the restore would separate volumes that are used together.
 pub fn plan_restore(state: &State, name: &str, target: Option<&Node>) -> Result<Plan, Refused> {
+    refuse(super::members::hinders_files(state, name))?;
+    plan_files(state, name, target)
+}
+
+/// Plans the restore that gives an empty volume to a member of a lost cluster, or of its coordinator.
+///
+/// # Errors
+/// A member may still run, or no node can take this one.
+pub fn plan_empty(state: &State, name: &str) -> Result<Plan, Refused> {
+    let database = MemberVolumes::emptied_with(state, name).into_iter();
+    for volume in database.flat_map(MemberVolumes::records) {
+        check_fenced(state, &volume.name)?;
+    }
+    let plan = plan_files(state, name, None)?;
+    refuse(
+        (plan.source == plan.target).then(|| format!("the node of volume {name} has returned")),
+    )?;
+    Ok(plan)
+}
+
+fn plan_files(state: &State, name: &str, target: Option<&Node>) -> Result<Plan, Refused> {
     let source = record(state, name)?.map(|volume| &volume.node);
     refuse(anonymous_data::hinders_copy(state, name))?;
     let together = companions(state, name);
@@ -171,8 +195,17 @@ pub fn plan_question() -> Plan {
 pub fn plan_verify(state: &State, name: &str, target: Option<&Node>) -> Result<Plan, Refused> {
     let target = match target {
         Some(target) => target,
-        None => suitable(state, &[name.to_owned()])
-            .or_else(|refused| owner(state, name).or(Err(refused)))?,
+        None => suitable(state, &[name.to_owned()]).or_else(|refused| {
+            let members = MemberVolumes::of(state, name)
+                .into_iter()
+                .flat_map(MemberVolumes::records);
+            let mut names = [name]
+                .into_iter()
+                .chain(members.map(|volume| &*volume.name));
+            names
+                .find_map(|name| owner(state, name).ok())
+                .ok_or(refused)
+        })?,
     };
     check_ready(target)?;
     Ok(Plan {
@@ -221,6 +254,10 @@ pub fn running_user<'a>(state: &'a State, name: &str) -> Result<&'a Task, Refuse
              `swarmlet exec`",
             Vec::from_iter(services).join(", ")
         )));
+    }
+    let service = users.first().and_then(|task| state.service(&task.service));
+    if let Some(service) = service.filter(|service| service.spec.has_primary()) {
+        return super::members::confirmed_primary(state, service);
     }
     let first = users.into_iter().min_by_key(|task| task.slot);
     first.ok_or_else(|| {
@@ -295,7 +332,7 @@ fn check_certain(state: &State, mut names: impl Iterator<Item = String>) -> Resu
     refuse(names.find_map(|name| crate::volumes::doubt(state, &name)))
 }
 
-fn refuse(reason: Option<String>) -> Result<(), Refused> {
+pub(super) fn refuse(reason: Option<String>) -> Result<(), Refused> {
     reason.map_or(Ok(()), |reason| Err(Refused(reason)))
 }
 
@@ -361,7 +398,9 @@ fn check_target(state: &State, volumes: &[String], target: &Node) -> Result<(), 
 
 fn suitable<'a>(state: &'a State, volumes: &[String]) -> Result<&'a Node, Refused> {
     let nodes = state.nodes();
-    let nodes = nodes.filter(|node| check_target(state, volumes, node).is_ok());
+    let nodes = nodes.filter(|node| {
+        check_target(state, volumes, node).is_ok() && !is_full(state, &volumes[0], node)
+    });
     let cost = |node: &&Node| {
         let tasks = state.tasks_on(&node.id).filter(|task| task.is_live());
         // A restore replaces a copy, which may be newer than the backup.
@@ -375,6 +414,16 @@ fn suitable<'a>(state: &'a State, volumes: &[String]) -> Result<&'a Node, Refuse
         .ok_or_else(|| no_suitable_node(state, volumes))
 }
 
+/// Whether a node has the volumes of as many members as it may run. Their tasks may not have been placed yet.
+fn is_full(state: &State, name: &str, node: &Node) -> bool {
+    let database = MemberVolumes::emptied_with(state, name).into_iter();
+    database.flat_map(MemberVolumes::emptied).any(|members| {
+        let most = members.service.spec.task.placement.max_replicas as usize;
+        let here = members.records().filter(|volume| volume.node == node.id);
+        members.contains(name) && (1..=here.count()).contains(&most)
+    })
+}
+
 /// The advice names no flag, because `cluster restore` and the leader also restore volumes.
 fn no_suitable_node(state: &State, volumes: &[String]) -> Refused {
     let ready = || state.nodes().filter(|node| check_ready(node).is_ok());
@@ -385,6 +434,9 @@ fn no_suitable_node(state: &State, volumes: &[String]) -> Refused {
     // The node that passes the most filters is closest to a remedy.
     let reason = match reasons.max() {
         Some((refusal, service, host)) => format!("service {service} on {host}: {refusal}"),
+        None if ready().any(|node| is_full(state, &volumes[0], node)) => {
+            "each node has another member".to_owned()
+        }
         None => "no node with Docker is ready".to_owned(),
     };
     let fits_as_worker = |node: &Node| {

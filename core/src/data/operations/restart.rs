@@ -24,7 +24,9 @@ pub fn stranded(state: &State, operation: &Operation) -> Option<String> {
         .description
         .hostname;
     let has_held = state.operation(&operation.id)?.held_at != Timestamp::default();
-    let services = services(state, operation, |_| has_held);
+    let services = services(state, operation, |_| {
+        has_held && operation.kind.stops_tasks()
+    });
     (!services.is_empty()).then(|| {
         format!(
             "The tasks of {} stay stopped, because {host} is paused or drained: activate the node with `swarmlet \

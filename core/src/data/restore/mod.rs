@@ -21,12 +21,13 @@
 
 mod accepted;
 mod changes;
+mod members;
 mod new_host;
 mod same_cluster;
 #[cfg(test)]
 mod tests;
 
-pub use new_host::{NextReturn, next_return, on_new_host};
+pub use new_host::{NextReturn, lost_volumes, next_return, on_new_host};
 pub use same_cluster::{Plan, plan};
 
 use crate::apply::Rejection;

@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 
-use super::RestoreError;
+use super::{RestoreError, members};
 use crate::model::{
     Cluster, LostVolume, Node, NodeState, NodeStatus, NodeVolumes, Returning, RuntimeKind,
     Timestamp, Version,
 };
 use crate::recovery::{self, Survivor};
+use crate::rules::members::MemberVolumes;
 use crate::state::State;
 
 /// What the leader does next about the volumes of a backup set.
@@ -17,6 +18,8 @@ pub enum NextReturn<'a> {
     End(&'a str),
     /// The volume's node is down or gone.
     Restore(&'a LostVolume),
+    /// The volume starts empty, because its service gets a dump through its primary, or coordinates one that does.
+    Empty(&'a LostVolume),
 }
 
 /// Returns the state of a new incarnation whose only manager is `host`. Its Raft id must be the backup's next one.
@@ -112,44 +115,58 @@ fn await_report(node: &mut Node, host: &Node, now: Timestamp) {
 }
 
 fn returning(backup: &State, set: &str, names: &[String]) -> Option<Returning> {
-    let saved = backup.volumes();
-    let saved = saved.filter(|volume| !volume.is_per_node && names.contains(&volume.name));
-    let volumes: Vec<LostVolume> = saved
-        .map(|volume| LostVolume {
-            name: volume.name.clone(),
-            node: volume.node.clone(),
-        })
-        .collect();
-    let set = set.to_owned();
+    let (set, volumes) = (set.to_owned(), lost_volumes(backup, names));
     (!volumes.is_empty()).then_some(Returning { set, volumes })
+}
+
+/// The volumes that a new host replaces, if it has backups with these names.
+#[must_use]
+pub fn lost_volumes(backup: &State, names: &[String]) -> Vec<LostVolume> {
+    let saved = backup.volumes().filter(|volume| {
+        !volume.is_per_node
+            && names.contains(&volume.name)
+            && MemberVolumes::emptied_with(backup, &volume.name).is_none()
+    });
+    let saved = saved.map(|volume| LostVolume {
+        name: volume.name.clone(),
+        node: volume.node.clone(),
+    });
+    saved.chain(members::lost_volumes(backup, names)).collect()
 }
 
 /// The next step for each volume of the backup set. A volume whose node may still report has none.
 pub fn next_return(state: &State) -> impl Iterator<Item = NextReturn<'_>> {
     let returning = state.cluster().and_then(|it| it.returning.as_ref());
-    let volumes = returning.into_iter().flat_map(|it| &it.volumes);
-    volumes.filter_map(|lost| {
-        let record = state.volume(&lost.name);
-        if record.is_none_or(|record| record.node != lost.node) {
-            return Some(NextReturn::End(&lost.name));
-        }
-        if record.is_some_and(|record| crate::volumes::unconfirmed(state, record).is_some()) {
-            // A node that has yet to report may have a newer copy.
-            return None;
-        }
-        // The host has joined again, or the volume was moved after the backup. Such data is newer than the backup.
-        let is_kept = |node: &Node| {
-            let list = state.node_volumes(&node.id);
-            list.is_some_and(|list| !list.is_given_up(&lost.name))
-        };
-        let mut copies = state.copies_of(&lost.name);
-        if copies.any(|(node, _)| node.is_ready() && is_kept(node)) {
-            return Some(NextReturn::End(&lost.name));
-        }
-        match state.node(&lost.node).map(|node| node.status.state) {
-            Some(NodeState::Ready) => Some(NextReturn::End(&lost.name)),
-            Some(NodeState::Unknown) => None,
-            Some(NodeState::Down) | None => Some(NextReturn::Restore(lost)),
-        }
-    })
+    let all = returning.map_or(&[][..], |returning| &returning.volumes);
+    all.iter().filter_map(
+        move |lost| match MemberVolumes::emptied_with(state, &lost.name) {
+            Some(database) => members::next(state, database, all, lost),
+            None => next_of_volume(state, lost),
+        },
+    )
+}
+
+pub(super) fn next_of_volume<'a>(state: &State, lost: &'a LostVolume) -> Option<NextReturn<'a>> {
+    let record = state.volume(&lost.name);
+    if record.is_none_or(|record| record.node != lost.node) {
+        return Some(NextReturn::End(&lost.name));
+    }
+    if record.is_some_and(|record| crate::volumes::unconfirmed(state, record).is_some()) {
+        // A node that has yet to report may have a newer copy.
+        return None;
+    }
+    // The host has joined again, or the volume was moved after the backup. Such data is newer than the backup.
+    let is_kept = |node: &Node| {
+        let list = state.node_volumes(&node.id);
+        list.is_some_and(|list| !list.is_given_up(&lost.name))
+    };
+    let mut copies = state.copies_of(&lost.name);
+    if copies.any(|(node, _)| node.is_ready() && is_kept(node)) {
+        return Some(NextReturn::End(&lost.name));
+    }
+    match state.node(&lost.node).map(|node| node.status.state) {
+        Some(NodeState::Ready) => Some(NextReturn::End(&lost.name)),
+        Some(NodeState::Unknown) => None,
+        Some(NodeState::Down) | None => Some(NextReturn::Restore(lost)),
+    }
 }

@@ -6,6 +6,7 @@ use super::{Presence, hostnames, is_in_doubt, is_recorded, newer_host, presence}
 use crate::backup_schedule;
 use crate::model::{Node, NodeId, Returning, Volume};
 use crate::primary::is_replicated;
+use crate::rules::members::MemberVolumes;
 use crate::rules::{AGREEING_STAMPS, is_in_force, stamps, volume::user};
 use crate::state::State;
 
@@ -16,6 +17,16 @@ pub fn backup_advice(state: &State, name: &str) -> Option<String> {
     if is_replicated(state, name) {
         return None;
     }
+    let restore = restore_advice(state, name)?;
+    Some(match MemberVolumes::of(state, name) {
+        Some(_) => format!(
+            "only if the data of all members is lost, stop their clients, start the members with empty volumes, and {restore}"
+        ),
+        None => restore,
+    })
+}
+
+fn restore_advice(state: &State, name: &str) -> Option<String> {
     let command = format!("swarmlet volume restore {name}");
     if let Some(it) = returning(state, name) {
         return Some(format!("restore its backup with `{command} {}`", it.set));

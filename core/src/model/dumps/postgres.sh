@@ -1,8 +1,10 @@
 # shellcheck shell=sh
 # All databases and roles of the official image `postgres`. It also loads other plain output of pg_dumpall and pg_dump.
 command -v psql >/dev/null || fail "the container has no psql: write a dump and a load command for this image"
-user=$(setting POSTGRES_USER)
-password=$(setting POSTGRES_PASSWORD PGPASSWORD)
+user=$(setting POSTGRES_USER PATRONI_SUPERUSER_USERNAME)
+password=$(setting POSTGRES_PASSWORD PGPASSWORD PATRONI_SUPERUSER_PASSWORD)
+# postgres-primary.sh sets these: further commands for `annotate`, and the file that names the latest load.
+edits='' turn=''
 unset PGHOSTADDR PGSERVICE PGDATABASE
 export PGUSER="${user:-postgres}" PGPASSWORD="$password"
 export PGOPTIONS='-c client_min_messages=warning -c statement_timeout=0 -c default_transaction_read_only=off'
@@ -19,6 +21,7 @@ is_ready() {
 }
 
 sql() {
+    [ -z "$turn" ] || [ "$(cat "$turn")" = $$ ] || fail "a later restore has begun"
     psql --no-psqlrc --no-password -qAt -v ON_ERROR_STOP=1 "$@"
 }
 
@@ -133,6 +136,7 @@ annotate() {
             b
         }
         $bodies
+        $edits
         /^--/! { /^$closed'[^']*\$/!b
             :string
             n; /^[^']*'$closed\$/!b string
@@ -202,6 +206,15 @@ SQL
     } | sql -v VERBOSITY=terse -v newer="$newer"
 }
 
+# Passes the head and the rest of the dump to psql, which also gets the arguments.
+# shellcheck disable=SC2120 # postgres-primary.sh has some.
+run_dump() {
+    { printf '%s\n%s' "SELECT 'swarmlet-mark several a setting of the server';" "$head" && cat; } | annotate | {
+        sql -v ON_ERROR_STOP=0 -v VERBOSITY=terse -v name_object="$name_object" -v open_path="$open_path" \
+            -v begin_rows="$begin_rows" -v end_rows="$end_rows" "$@" -f - 2>&1 || echo "error: psql has ended with code $?"
+    }
+}
+
 load() {
     read_present_passwords
     export PGDATABASE=template1 LC_ALL=C PGOPTIONS="$PGOPTIONS -c lc_messages=C"
@@ -212,10 +225,7 @@ load() {
     '-- PostgreSQL database dump') read_settings; empty_database ;;
     *) fail "this is not plain output of pg_dumpall or pg_dump: pass a command that reads it with --load-with" ;;
     esac
-    { printf '%s\n%s' "SELECT 'swarmlet-mark several a setting of the server';" "$head" && cat; } | annotate | {
-        sql -v ON_ERROR_STOP=0 -v VERBOSITY=terse -v name_object="$name_object" -v open_path="$open_path" \
-            -v begin_rows="$begin_rows" -v end_rows="$end_rows" -f - 2>&1 || echo "error: psql has ended with code $?"
-    } | {
+    run_dump | {
         follow 1
         judge_failures
         verdicts=$(settle_passwords)
@@ -223,14 +233,16 @@ load() {
     }
 }
 
-await_server "$1"
-case $1 in
-load) load ;;
-dump)
+dump() {
     # Only with --clean does the dump have the settings and grants of the database `postgres`.
     pg_dumpall --no-password --clean --if-exists
     stamp POSTGRES_PASSWORD "$PGUSER:$password"
-    ;;
+}
+
+await_server "$1"
+case $1 in
+load) load ;;
+dump) dump ;;
 passwords)
     sql -d template1 -c "SELECT encode(convert_to(json_agg(roles)::text, 'UTF8'), 'hex') FROM
         (SELECT rolname AS role, rolpassword AS hash, rolvaliduntil AS expiry FROM pg_authid WHERE rolname !~ '^pg_') AS roles"

@@ -31,7 +31,7 @@ setting() {
 
 # Waits until `is_ready` succeeds. Before a load, the image first runs its scripts for a new database.
 await_server() {
-    case $1 in load) limit=600 ;; dump) limit=60 ;; *) limit=0 ;; esac
+    case $1 in *load) limit=600 ;; *dump) limit=60 ;; *) limit=0 ;; esac
     waited=0
     until is_ready 2>/dev/null; do
         [ $((waited += 1)) -le $limit ] || is_ready || fail "the database is not ready after $limit s: see the log of its task"

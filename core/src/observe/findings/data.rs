@@ -7,6 +7,9 @@ use super::FindingLevel::{self, Problem, Warning};
 use super::{BACKUP, Finding, counted};
 use crate::model::{BackupSchedule, Operation, Task, Timestamp, Volume};
 use crate::moment::ago;
+use crate::operations::members::{
+    MemberVolumes, backup_name, backup_record, incomplete_data, restore_advice,
+};
 use crate::state::State;
 use crate::volumes::{self, Presence, presence};
 use crate::{backup_schedule, backup_sets, images};
@@ -27,8 +30,9 @@ pub(super) fn find(state: &State, now: Timestamp) -> Vec<Finding> {
     let mut found = Vec::new();
     for volume in state.volumes().filter(|it| !it.is_per_node) {
         found.extend(absent(state, volume, &in_use, now));
-        found.extend(shrunk(volume));
+        found.extend(shrunk(state, volume));
     }
+    found.extend(MemberVolumes::all(state).filter_map(|members| incomplete(members, now)));
     if let Some(schedule) = state.backup_schedule() {
         let is_true =
             |age: &Finding| age.level != FindingLevel::Ok || schedule.missing_set().is_none();
@@ -89,9 +93,31 @@ pub(super) fn unchecked_dumps(service: &crate::model::Service) -> impl Iterator<
     texts.map(|text| Warning.of(BACKUPS, text, backup_schedule::UNCHECKED_REMEDY))
 }
 
-fn shrunk(volume: &Volume) -> Option<Finding> {
-    let (name, backup) = (&volume.name, volume.last_backup.as_ref()?);
+/// Clients wait for a restore that is not running. A restored cluster reports its own failures.
+fn incomplete(members: MemberVolumes<'_>, now: Timestamp) -> Option<Finding> {
+    const KIND: &str = "restore-incomplete";
+    let (text, name) = (incomplete_data(members)?, &members.service.spec.name);
+    if members.operations().any(Operation::is_active) {
+        return Some(Finding::unclear(KIND, name));
+    }
+    if members.awaits_dump() {
+        let advice = format!(
+            "the leader loads the dump when a healthy primary is listed by `swarmlet service ps {name}`"
+        );
+        return Some(Warning.of(BACKUPS, text, &advice));
+    }
+    Some(
+        Problem
+            .of(BACKUPS, text, &restore_advice(members))
+            .posted(KIND, name, Some(now)),
+    )
+}
+
+fn shrunk(state: &State, volume: &Volume) -> Option<Finding> {
+    let backup = volume.last_backup.as_ref()?;
     let (before, bytes) = (backup.shrunk_from?, backup.bytes);
+    backup_record(state, &volume.name).filter(|record| record.name == volume.name)?;
+    let name = backup_name(state, &volume.name);
     let found = Warning.of(
         BACKUPS,
         format!("the last backup of volume {name} has shrunk from {before} to {bytes} bytes"),

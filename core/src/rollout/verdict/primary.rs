@@ -4,7 +4,7 @@
 
 use super::{Case, Report, Verdict};
 use crate::model::{Failure, Service, Task, Timestamp};
-use crate::primary::{REPORTS_ARRIVE, TAKEOVER_TIMEOUT, holds_clients, vacancy_in};
+use crate::primary::{REPORTS_ARRIVE, TAKEOVER_TIMEOUT, holds_clients, is_restoring, vacancy_in};
 use crate::state::State;
 
 /// Judges a service once all services of a command have converged. `last_start` is when their last task started.
@@ -62,6 +62,7 @@ impl Case<'_> {
         let service = self.tally.service;
         if !service.spec.has_primary()
             || !self.tally.is_complete()
+            || is_restoring(self.state, service)
             || self.quiet_for() < TAKEOVER_TIMEOUT.max(self.goal.patience)
         {
             return None;

@@ -81,6 +81,12 @@ pub(crate) fn job(
 fn task(state: &State, parent: &Service) -> TaskSpec {
     let mut task = (*parent.spec.task).clone();
     task.containers.truncate(1);
+    if parent.spec.has_primary() {
+        // The job would write next to the member of slot 1, and could not run after the loss of that host.
+        for container in &mut task.containers {
+            container.mounts.retain(|mount| !mount.is_per_slot());
+        }
+    }
     task.restart = RestartPolicy {
         condition: Some(RestartCondition::None),
         ..RestartPolicy::default()

@@ -43,6 +43,12 @@ pub enum NoRun {
         /// The name of the service.
         service: String,
     },
+    /// The service's own program would join the database under the name of a member.
+    #[error(
+        "service {0} has a primary, and another instance would compete with its members: specify a command, as in \
+         `swarmlet run {0} COMMAND`"
+    )]
+    HasPrimary(String),
     /// The volumes of a global service are known only through its tasks.
     #[error(
         "global service {0} has no task on an active node, so its volumes cannot be used: see \
@@ -82,6 +88,9 @@ pub fn run(
     }
     if parent.spec.forbids_manual_runs() && !command.names_program() {
         return Err(NoRun::OnlyScheduled(service));
+    }
+    if parent.spec.has_primary() && !command.names_program() {
+        return Err(NoRun::HasPrimary(service));
     }
     if parent.spec.has_volume_per_node() && inherit::home(state, parent).is_none() {
         return Err(NoRun::NoNode(service));

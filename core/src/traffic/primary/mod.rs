@@ -51,7 +51,8 @@ use crate::model::{
 use crate::state::State;
 
 pub(crate) use empty_volumes::{is_replicated, reason_not_to_place};
-pub use hold::holds_clients;
+pub(crate) use hold::is_restoring;
+pub use hold::{holds_clients, is_loading};
 pub use node_drain::{DrainProgress, drain_progress};
 pub(crate) use stops::{
     awaits_takeover, may_leave_node, next_to_replace, stop_obstacle, update_wait,

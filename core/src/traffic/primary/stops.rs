@@ -13,7 +13,8 @@ use std::fmt;
 use std::time::Duration;
 
 use super::{
-    REPORTS_ARRIVE, TAKEOVER_TIMEOUT, confirmed, has_fresh_reports, node_of, serving, switchover,
+    REPORTS_ARRIVE, TAKEOVER_TIMEOUT, confirmed, has_fresh_reports, is_loading, node_of, serving,
+    switchover,
 };
 use crate::model::{Service, Task, Timestamp};
 use crate::scheduler::{Displacement, displacement, is_displaced, wanted};
@@ -32,6 +33,7 @@ pub(crate) enum StopObstacle {
     /// The name of another member.
     Unhealthy(String),
     ScalingDown,
+    Loading,
 }
 
 impl fmt::Display for StopObstacle {
@@ -40,6 +42,7 @@ impl fmt::Display for StopObstacle {
             Self::NoPrimary => f.write_str("exactly one task passes the primary check"),
             Self::Unhealthy(name) => write!(f, "{name} is healthy"),
             Self::ScalingDown => f.write_str("the surplus members have stopped"),
+            Self::Loading => f.write_str("the restore has ended"),
         }
     }
 }
@@ -55,6 +58,9 @@ pub(crate) fn stop_obstacle(
         let tasks = state.tasks_of(&service.id);
         tasks.filter(|other| other.slot != task.slot && (other.is_member() || other.is_live()))
     };
+    if task.has_started() && is_loading(state, service) {
+        return Some(StopObstacle::Loading);
+    }
     if !task.has_started() || others().next().is_none() {
         return None;
     }
