@@ -1,5 +1,6 @@
 //! The example `docs/examples/postgres-ha`, with real Patroni, etcd and PostgreSQL.
 
+mod backups;
 mod clients;
 pub(crate) mod database;
 mod failover;
