@@ -244,7 +244,9 @@ async fn confirm_drain(node: &Node, client: &Client) -> Result<()> {
     tasks.retain(|task| task.is_member() && task.is_live() && has_data(task));
     let mut replicated = client.services().await?;
     replicated.retain(|service| service.spec.has_standbys());
-    tasks.retain(|task| replicated.iter().all(|service| service.id != task.service));
+    tasks.retain(|task| {
+        task.volumes().is_empty() || replicated.iter().all(|service| service.id != task.service)
+    });
     let names: Vec<String> = tasks.iter().map(Task::name).collect();
     let what = format!(
         "Draining does not move volumes, so these tasks may lose data or be unable to start on another node: {}.",

@@ -131,7 +131,10 @@ fn set_feature(spec: &mut ServiceSpec, key: &str, value: &str) {
     let args = vec![value.to_owned()];
     match key {
         "primary" => {
-            (spec.primary.http, spec.primary.port) = (Some("/primary".to_owned()), Some(8008))
+            (spec.primary.http, spec.primary.port) = (Some("/primary".to_owned()), Some(8008));
+            spec.mode = ServiceMode::Replicated { replicas: 3 };
+            spec.task.containers[0].mounts = vec![fixtures::volume("db-{{.Task.Slot}}")];
+            spec.ports = vec![port("5432:5432", PortMode::Ingress)];
         }
         "does" => spec.task.containers[0].args = args,
         "step" => spec.pre_start.push(OneOffCommand {

@@ -9,6 +9,7 @@ use super::updater::{Phase, Rollout};
 use super::{OUTDATED, Pass, ports, reap, restart};
 use crate::command::Command;
 use crate::model::{NodeId, Service, Task, TaskState, UpdateOrder};
+use crate::primary::StartHold;
 use crate::restart_policy::is_over;
 use crate::{notices, primary};
 
@@ -110,13 +111,15 @@ fn serve(pass: &mut Pass<'_>, slot: &Slot<'_>, stays: &Task, rollout: &Rollout) 
     let waits =
         rollout.waits && (slot.is_left_by_another(stays) || slot.displaced.iter().any(is_held));
     let has_writer = rollout.has_one_writer && slot.has_writer();
-    let awaits_takeover = || {
-        let mut service = pass.state.service(&stays.service).into_iter();
-        service.any(|service| primary::awaits_takeover(pass.state, service, stays.slot, pass.now))
-    };
     let is_due = stays.desired < TaskState::Running && stays.restart.not_before <= pass.now;
-    if is_due && !waits && !has_writer && !awaits_takeover() {
-        start(pass, stays);
+    if is_due && !waits && !has_writer {
+        match primary::start_hold(pass.state, stays, pass.now) {
+            None => start(pass, stays),
+            Some(StartHold::Takeover) => {}
+            Some(StartHold::WrongNode) => {
+                pass.stop(stays, "the former primary starts again on its own node")
+            }
+        }
     }
 }
 

@@ -14,7 +14,12 @@ pub(super) fn reconcile(pass: &mut Pass<'_>, service: &Service, replicas: u32) {
         .map(|(&number, slot)| (number, slot))
         .collect();
     let missing = wanted.saturating_sub(occupied.len());
-    let free = (1..).filter(|number| !slots.get(number).is_some_and(Slot::is_occupied));
+    // The volume of the last primary has the newest data, so its slot is filled first.
+    let first = service.primary.task.as_ref().map(|_| service.primary.slot);
+    let numbers = first
+        .into_iter()
+        .chain((1..).filter(|number| Some(*number) != first));
+    let free = numbers.filter(|number| !slots.get(number).is_some_and(Slot::is_occupied));
     let surplus = surplus::slots(
         pass.state,
         pass.now,

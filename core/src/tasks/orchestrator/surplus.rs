@@ -11,8 +11,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::slot::{self, Slot};
 use crate::model::{Service, Strategy, Task, Timestamp};
-use crate::scheduler;
 use crate::state::State;
+use crate::{primary, scheduler};
 
 /// Chooses `count` of the occupied slots.
 pub(super) fn slots(
@@ -36,7 +36,8 @@ pub(super) fn slots(
     let mut doubtful = Vec::new();
     let mut root = Group::default();
     let occupied = || slots.iter().filter(|(_, slot)| slot.is_occupied());
-    let kept = (count < occupied().count()).then_some(service.primary.slot);
+    let primary = primary::reachable(state, &service.primary).map(|task| task.slot);
+    let kept = primary.filter(|_| count < occupied().count());
     for (&number, slot) in occupied().filter(|(number, _)| Some(**number) != kept) {
         let task = slot.serving(state);
         let node = task.and_then(|task| task.node.as_ref());

@@ -128,10 +128,22 @@ pub(super) fn staying(state: &State, node: &Node, task: &Task) -> Result<(), Ref
     if task.home.is_none() && state.cluster().is_some_and(|it| it.is_spare(&node.id)) {
         return Err(Refusal::NotAvailable);
     }
-    if node.is_ready() && placement::is_exempt_from_drain(state, node, task) {
-        return by_nature(node, &task.spec);
+    // A primary without a successor returns to its drained node.
+    let exemption = || {
+        state.node(
+            state
+                .service(&task.service)?
+                .primary
+                .drain_exemption(task.slot)?,
+        )
+    };
+    match exemption().filter(|drained| drained.is_ready()) {
+        Some(drained) if drained.id != node.id => Err(Refusal::NotHome),
+        Some(_) if placement::is_exempt_from_drain(state, node, task) => {
+            by_nature(node, &task.spec)
+        }
+        Some(_) | None => lasting(node, task),
     }
-    lasting(node, task)
 }
 
 /// Why a node can run no new task of a global service.

@@ -220,7 +220,7 @@ fn place<'a>(
         return 0;
     };
     let held = relocation::held(state, first);
-    if let Some(reason) = held.or_else(|| crate::primary::reason_not_to_place(state, first)) {
+    if let Some(reason) = held.or_else(|| crate::primary::reason_not_to_place(state, first, now)) {
         let waits = |task: &&Task| wait(task, reason.clone(), Effect::HeldBack);
         decisions.extend(tasks.iter().filter_map(waits));
         return tasks.len();

@@ -10,7 +10,7 @@
 
 use std::time::Duration;
 
-use super::{confirmed, is_on_ready_node};
+use super::{confirmed, has_fresh_reports, is_on_ready_node};
 use crate::model::{
     HealthTest, PrimaryClaim, PrimaryNote, PrimaryStatus, Service, Task, Timestamp, Volume,
 };
@@ -22,7 +22,7 @@ const UNCHECKED_START: Duration = Duration::from_secs(10);
 
 /// Updates the empty and the lost volumes of a note.
 pub(super) fn advance(state: &State, service: &Service, now: Timestamp, note: &mut PrimaryNote) {
-    let has_primary = confirmed(state, service).is_some();
+    let has_primary = has_source(state, service, now);
     let status = &mut note.status;
     if !has_primary && is_given_up(state, service) {
         *status = PrimaryStatus {
@@ -55,11 +55,30 @@ pub(super) fn advance(state: &State, service: &Service, now: Timestamp, note: &m
 }
 
 /// Why a member must not get a node now.
-pub(crate) fn reason_not_to_place(state: &State, task: &Task) -> Option<String> {
+pub(crate) fn reason_not_to_place(state: &State, task: &Task, now: Timestamp) -> Option<String> {
     let service = state.service(&task.service)?;
     let is_empty = service.primary.is_copying(task) || starts_empty(state, service, task);
-    (is_empty && confirmed(state, service).is_none())
-        .then(|| "waits for a primary from which it can copy the data".to_owned())
+    if !is_empty || has_source(state, service, now) {
+        return None;
+    }
+    let volumes = slot_volumes(task);
+    let copy = volumes
+        .iter()
+        .filter(|name| service.primary.empty_volumes.contains(name))
+        .find_map(|name| state.copies_of(name).next());
+    let choice = copy.map(|(node, copy)| {
+let (name, host) = (&copy.name, &node.description.hostname);
+format!("; only if you have checked that its data on {host} is complete, run `swarmlet volume use {name} {host}`")
+});
+    Some(format!(
+        "waits for a primary from which it can copy the data: bring back a member that has the data{}",
+        choice.unwrap_or_default()
+    ))
+}
+
+/// Whether the service is known to have a primary from which a member can copy.
+fn has_source(state: &State, service: &Service, now: Timestamp) -> bool {
+    confirmed(state, service).is_some_and(|primary| has_fresh_reports(state, primary, now))
 }
 
 /// Whether a volume belongs to a member, and another member of its service still has the data.
@@ -110,24 +129,35 @@ fn data_of<'a>(
 
 /// Whether a member is about to get new volumes, next to other members that have data.
 fn starts_empty(state: &State, service: &Service, task: &Task) -> bool {
-    if task.node.is_some() || service.primary.task.is_none() {
+    if task.node.is_some() || !service.spec.has_primary() {
         return false;
     }
-    let volumes = slot_volumes(task);
+    let (missing, recorded): (Vec<String>, Vec<String>) = slot_volumes(task)
+        .into_iter()
+        .partition(|name| state.volume(name).is_none());
+    // An update may add a further volume, which never had data.
+    let was_used = |name: &String| {
+        state
+            .tasks_in(&service.id, task.slot)
+            .any(|earlier| earlier.node.is_some() && earlier.volumes().contains(name))
+    };
+    // Before the first primary, only the volumes of an earlier service have data.
+    let is_filled =
+        |volume: &Volume| service.primary.task.is_some() || volume.created_at < service.created_at;
     let others = members(state, service).filter(|other| other.slot != task.slot);
-    !volumes.is_empty()
-        && volumes.iter().all(|name| state.volume(name).is_none())
+    missing
+        .iter()
+        .any(|name| recorded.is_empty() || was_used(name))
         && others
             .flat_map(|other| data_of(state, service, other))
-            .next()
-            .is_some()
+            .any(is_filled)
 }
 
 /// Whether a user has given up the data of all members. The service then starts as a new one.
 fn is_given_up(state: &State, service: &Service) -> bool {
-    members(state, service)
-        .any(|task| task.slot == service.primary.slot && !slot_volumes(task).is_empty())
-        && members(state, service).all(|task| data_of(state, service, task).next().is_none())
+    members(state, service).any(|task| {
+        [0, task.slot].contains(&service.primary.slot) && !slot_volumes(task).is_empty()
+    }) && members(state, service).all(|task| data_of(state, service, task).next().is_none())
 }
 
 /// The local volumes that no other slot has.

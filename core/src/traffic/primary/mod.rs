@@ -55,7 +55,7 @@ pub(crate) use hold::is_restoring;
 pub use hold::{holds_clients, is_loading};
 pub use node_drain::{DrainProgress, drain_progress};
 pub(crate) use stops::{
-    awaits_takeover, may_leave_node, next_to_replace, stop_obstacle, update_wait,
+    StartHold, may_leave_node, next_to_replace, start_hold, stop_obstacle, update_wait,
 };
 pub(crate) use vacancy::{Vacancy, vacancy, vacancy_in};
 
@@ -143,7 +143,8 @@ pub(crate) fn deadlines(state: &State) -> impl Iterator<Item = Timestamp> {
         .filter(|service| service.spec.has_primary());
     services.flat_map(|service| {
         let switchover = service.primary.switchover.iter();
-        let takeover = switchover.map(|switchover| switchover.since.after(TAKEOVER_TIMEOUT));
+        let takeover =
+            switchover.filter_map(|wait| takeover_deadline(state, &service.primary, wait.since));
         takeover
             .chain(stops::deadlines(state, service))
             .chain(empty_volumes::deadlines(state, service))
@@ -223,13 +224,24 @@ fn switchover(state: &State, service: &Service, now: Timestamp) -> Option<Switch
     };
     Some(Switchover {
         since,
-        has_failed: now.since(since) >= TAKEOVER_TIMEOUT,
+        has_failed: known.is_some_and(|known| known.has_failed && known.since == since)
+            || takeover_deadline(state, status, since).is_some_and(|at| at <= now),
         drained_node: node.filter(is_drained),
     })
 }
 
+/// When the switchover that began at `since` fails; `None` while the primary still shuts down.
+fn takeover_deadline(state: &State, status: &PrimaryStatus, since: Timestamp) -> Option<Timestamp> {
+    let deadline = since.after(TAKEOVER_TIMEOUT);
+    match status.task.as_ref().and_then(|id| state.task(id)) {
+        Some(task) if task.is_live() => None,
+        Some(task) => Some(deadline.max(task.status.at.after(TAKEOVER_TIMEOUT / 2))),
+        None => Some(deadline),
+    }
+}
+
 /// The recorded primary, unless its host is lost.
-fn reachable<'a>(state: &'a State, status: &PrimaryStatus) -> Option<&'a Task> {
+pub(crate) fn reachable<'a>(state: &'a State, status: &PrimaryStatus) -> Option<&'a Task> {
     let task = state.task(status.task.as_ref()?)?;
     let node = node_of(state, task)?;
     (node.status.state != NodeState::Down || node.host_answers()).then_some(task)

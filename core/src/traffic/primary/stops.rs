@@ -136,10 +136,24 @@ pub(crate) fn next_to_replace<'a>(
     old.min_by_key(|task| rank(task))
 }
 
-/// Whether a slot stays empty, so that another member takes over. A former primary that returns at once may keep its role.
-pub(crate) fn awaits_takeover(state: &State, service: &Service, slot: u32, now: Timestamp) -> bool {
-    slot == service.primary.slot
-        && switchover(state, service, now).is_some_and(|switchover| !switchover.has_failed)
+/// Why the successor of a stopped primary must not start.
+pub(crate) enum StartHold {
+    /// Another member should take over. A former primary that returns at once may keep its role.
+    Takeover,
+    /// None has taken over, and the primary's data may be in a directory of the drained node.
+    WrongNode,
+}
+
+pub(crate) fn start_hold(state: &State, task: &Task, now: Timestamp) -> Option<StartHold> {
+    let service = state
+        .service(&task.service)
+        .filter(|service| service.primary.slot == task.slot)?;
+    let switchover = switchover(state, service, now)?;
+    if !switchover.has_failed {
+        return Some(StartHold::Takeover);
+    }
+    let drained = state.node(switchover.drained_node.as_ref()?)?;
+    (drained.is_ready() && *task.node.as_ref()? != drained.id).then_some(StartHold::WrongNode)
 }
 
 /// What the update of a service waits for because of the roles.
@@ -148,7 +162,7 @@ pub(crate) fn update_wait(state: &State, service: &Service, now: Timestamp) -> O
         return None;
     }
     let (name, slot) = (&service.spec.name, service.primary.slot);
-    if awaits_takeover(state, service, slot, now) {
+    if switchover(state, service, now).is_some_and(|switchover| !switchover.has_failed) {
         return Some(format!(
             "waits up to a minute for another member to take over from {name}.{slot}"
         ));

@@ -1,6 +1,6 @@
 use super::*;
 use crate::model::PrimaryClaim::{Fails, Passes, Unanswered};
-use crate::model::{Condition, ContainerStatus, Dependency, Notifier, TaskState};
+use crate::model::{Condition, ContainerStatus, Dependency, Mount, Notifier, TaskState};
 use crate::testing::{World, ingress, node_id, observed, service_id, spec, volume};
 use crate::verdict::{self, Aim, Goal, Verdict};
 use crate::{endpoints, exec, findings, notifications};
@@ -10,9 +10,16 @@ struct Cluster(World);
 
 impl Cluster {
     fn new() -> Self {
+        Self::with_volumes(&["db"])
+    }
+
+    fn with_volumes(names: &[&str]) -> Self {
         let mut db = spec("db", 3);
         db.ports = vec![ingress(5432, 5432)];
-        db.task.containers[0].mounts = vec![volume("db-{{.Task.Slot}}")];
+        db.task.containers[0].mounts = Vec::from_iter(names.iter().map(|name| Mount {
+            target: format!("/{name}"),
+            ..volume(&format!("{name}-{{{{.Task.Slot}}}}"))
+        }));
         db.task.placement.max_replicas = 1;
         (db.primary.http, db.primary.port) = (Some("/primary".to_owned()), Some(8008));
         let mut cluster = Self(World::new(4));
@@ -280,19 +287,20 @@ fn a_drain_stops_one_member_while_the_others_are_healthy() {
 
 #[test]
 fn a_primary_without_a_successor_returns_to_its_drained_host() {
-    let mut cluster = Cluster::new();
-    let host = cluster.host(1);
-    cluster.0.availability(host, Availability::Drain);
-    assert_eq!(cluster.run(65), [1]);
-    cluster.claim(1, Passes);
-    assert!(cluster.run(90).is_empty());
-    assert_eq!(
-        (cluster.host(1), cluster.drain_progress(host)),
-        (host, DrainProgress::NoTakeover)
-    );
-    cluster.claim(1, Fails);
-    cluster.claim(2, Passes);
-    assert_eq!(cluster.run(5), [1]);
+    for mut cluster in [Cluster::new(), Cluster::with_volumes(&[])] {
+        let host = cluster.host(1);
+        cluster.0.availability(host, Availability::Drain);
+        assert_eq!(cluster.run(65), [1]);
+        cluster.claim(1, Passes);
+        assert!(cluster.run(90).is_empty());
+        assert_eq!(
+            (cluster.host(1), cluster.drain_progress(host)),
+            (host, DrainProgress::NoTakeover)
+        );
+        cluster.claim(1, Fails);
+        cluster.claim(2, Passes);
+        assert_eq!(cluster.run(5), [1]);
+    }
 }
 
 #[test]
@@ -306,6 +314,61 @@ fn scaling_down_keeps_the_primary() {
         (cluster.0.members().len(), cluster.traffic()),
         (1, "db.3 Ready".to_owned())
     );
+    for replicas in [0, 1] {
+        cluster.0.scale(1, replicas);
+        cluster.run(3);
+    }
+    assert_eq!(
+        cluster.0.members()[0].slot,
+        3,
+        "the other volumes are outdated"
+    );
+}
+
+#[test]
+fn scaling_down_removes_a_lost_primary_first() {
+    let mut cluster = Cluster::new();
+    cluster.0.node_is(cluster.host(1), NodeState::Down);
+    cluster.0.scale(1, 2);
+    assert!(cluster.run(3).is_empty());
+}
+
+#[test]
+fn a_slow_shutdown_leaves_time_for_the_takeover() {
+    let mut cluster = Cluster::new();
+    let host = cluster.host(1);
+    cluster.0.availability(host, Availability::Drain);
+    cluster.0.settle();
+    cluster.0.pass(Duration::from_secs(70));
+    assert_eq!(cluster.run(20), [1]);
+    assert_eq!(cluster.drain_progress(host), DrainProgress::Stopping);
+}
+
+#[test]
+fn a_member_without_one_of_its_volumes_waits_for_a_primary() {
+    let mut cluster = Cluster::with_volumes(&["db", "conf"]);
+    cluster.0.report(&cluster.member(1).id, TaskState::Failed);
+    cluster.0.ok(Command::RemoveVolume {
+        name: "db-1".to_owned(),
+    });
+    cluster.run(5);
+    assert_eq!(cluster.member(1).node, None);
+}
+
+#[test]
+fn a_service_that_is_created_again_starts_no_empty_member_without_a_primary() {
+    let mut cluster = Cluster::new();
+    let spec = cluster.service().spec.clone();
+    cluster.0.ok(Command::RemoveService { id: service_id(1) });
+    cluster.run(5);
+    cluster.0.ok(Command::RemoveVolume {
+        name: "db-1".to_owned(),
+    });
+    cluster.0.create(1, spec);
+    cluster.run(5);
+    assert_eq!(cluster.member(1).node, None);
+    cluster.claim(2, Passes);
+    assert!(cluster.member(1).node.is_some());
 }
 
 #[test]

@@ -140,7 +140,11 @@ pub(super) fn scenario(mut random: Random) -> String {
 pub(super) fn database_scenario(mut random: Random) -> String {
     let (seed, managers) = (random.below(1_000_000), 3 * random.below(2));
     let mut draw = Draw::cluster(random, seed, 5, managers);
-    draw.file(100, "db", "replicas=3 primary port=5432:5432 volume=db-{{.Task.Slot}}:/data |max-per-node=1 deadline=100s |action=rollback ||parallelism=0");
+    draw.file(
+        100,
+        "db",
+        "primary |max-per-node=1 deadline=100s |action=rollback ||parallelism=0",
+    );
     draw.server(
         100,
         "web",

@@ -122,6 +122,9 @@ impl Watch for OperationsKnowRoles {
             .as_ref()
             .filter(|wait| !wait.has_failed)
             && sight.is_long_after(wait.since.after(TAKEOVER_TIMEOUT))
+            && tasks().filter(|task| task.draining.is_some()).all(|task| {
+                !task.is_live() && sight.is_long_after(task.status.at.after(TAKEOVER_TIMEOUT / 2))
+            })
         {
             breaches.push(Breach::new(
                 "a switchover ends after a minute",
