@@ -1,7 +1,7 @@
 //! A published port follows the task that passes the primary check.
 
 use std::io::{ErrorKind, Read, Write};
-use std::net::TcpStream;
+use std::net::{TcpListener, TcpStream};
 use std::time::Duration;
 
 use crate::cluster::{Cluster, free_port, wait_until};
@@ -61,4 +61,44 @@ fn a_port_follows_both_kinds_of_check() {
     let check = format!("--primary-command=test $HOSTNAME = {first}");
     cluster.ok(0, &["service", "update", &check, "db"]);
     assert_eq!(primary_after(&cluster, port, &second), first);
+}
+
+#[test]
+fn a_drain_waits_for_the_switchover_and_commands_follow_it() {
+    let (cluster, directory) = (Cluster::with_workers(1), tempfile::tempdir().unwrap());
+    let lock = directory.path().join("primary");
+    let lock = lock.display();
+    // A member takes the lock when it is free, and releases it when it is stopped.
+    let member = format!(
+        "trap 'rm -r {lock}; exit' TERM; until mkdir {lock} 2>/dev/null; do sleep 0.2; done; \
+         touch {lock}/$SLOT; for _ in $(seq 3000); do sleep 0.2; done"
+    );
+    let check = format!("--primary-command=test -e {lock}/$SLOT");
+    let create = "service create --name=db --replicas=2 --env=SLOT={{.Task.Slot}}".split(' ');
+    cluster.ok(
+        0,
+        &Vec::from_iter(create.chain([&*check, "/bin/sh", "-c", &member])),
+    );
+    let slot = || cluster.typed("exec db /usr/bin/printenv SLOT");
+    let first = slot();
+
+    let server = TcpListener::bind("127.0.0.1:0").unwrap();
+    let ports = format!("0:{}", server.local_addr().unwrap().port());
+    let (_forward, line) = cluster.background(&["forward", "db", &ports]);
+    let words: Vec<&str> = line.split(' ').collect();
+    let mut client = TcpStream::connect(words[1]).unwrap();
+    client
+        .set_read_timeout(Some(Duration::from_secs(60)))
+        .unwrap();
+    let _probe_and_client = [server.accept().unwrap(), server.accept().unwrap()];
+
+    cluster.typed(&format!(
+        "node update --availability=drain {}",
+        words.last().unwrap()
+    ));
+    assert_ne!(slot(), first);
+    assert_eq!(
+        client.read(&mut [0]).unwrap_err().kind(),
+        ErrorKind::ConnectionReset
+    );
 }

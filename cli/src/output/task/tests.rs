@@ -4,6 +4,7 @@ use swarmlet_core::model::{ContainerStatus, ImageContent, NodeState, Role};
 
 use super::*;
 use crate::output::samples::{NOW, node, service, task};
+use crate::output::{Style, list};
 
 /// Running tasks of `web` on host1 in slots from 1, which started 16 seconds ago.
 fn rows(count: u32, state: NodeState, length: IdLength, edit: impl Fn(&mut Task)) -> Vec<TaskRow> {
@@ -118,4 +119,36 @@ fn a_stored_image_shows_its_version() {
     };
     assert_eq!(image(IdLength::Short), "shop:latest@000000000000");
     assert_eq!(image(IdLength::Full), full);
+}
+
+#[test]
+fn only_a_table_with_roles_has_their_column() {
+    let mut db = service(1, "db", 3);
+    let states = [TaskState::Running, TaskState::Starting, TaskState::Failed];
+    let tasks = Vec::from_iter((1..).zip(states).map(|(slot, state): (u32, _)| {
+        let mut task = task(&db, slot.into(), slot, state);
+        task.status.container = Some(ContainerStatus::default());
+        task
+    }));
+    let last_words = |db: &Service| {
+        let services = std::slice::from_ref(db);
+        let rows = tasks_by_slot(
+            tasks.clone(),
+            &BTreeMap::new(),
+            services,
+            NOW,
+            IdLength::Short,
+        );
+        let table = list(&rows, Style::Table).unwrap();
+        Vec::from_iter(
+            table
+                .lines()
+                .filter_map(|line| line.split_whitespace().last()),
+        )
+        .join(" ")
+    };
+    assert_eq!(last_words(&db), "PORTS ago ago ago");
+    db.spec.primary.command = Some("is-primary".to_owned());
+    db.primary.task = Some(tasks[1].id.clone());
+    assert_eq!(last_words(&db), "ROLE standby primary ago");
 }
