@@ -136,15 +136,8 @@ def watch_until_stuck(patroni: subprocess.Popen[bytes]) -> None:
     sys.exit(f"Patroni has exited with {patroni.returncode}")
 
 
-def stop(*_: object) -> None:
-    if is_primary():
-        # Clients keep working during this checkpoint. It shortens the one for which they have to wait.
-        subprocess.run(["timeout", "20", "psql", "--quiet", "--command", "CHECKPOINT"])
-    sys.exit()
-
-
 def main() -> None:
-    signal.signal(signal.SIGTERM, stop)
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit())
     # With this lock, no other container runs a server here, so the files below are left over from a crash.
     fcntl.flock(os.open(DATA.parent, os.O_RDONLY), fcntl.LOCK_EX)
     for path in DATA / "postmaster.pid", HEALTHY, HEALTHY.with_name(".s.PGSQL.5432.lock"):

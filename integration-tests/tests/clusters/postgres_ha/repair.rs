@@ -12,172 +12,175 @@ use super::{
 };
 use crate::cluster::LATER;
 
-/// Runs a scenario under load. Afterwards, all members must be healthy, and no acknowledged row may be lost.
-fn check(scenario: fn(&Database, &Clients) -> Result<()>) {
+type Scenario = fn(&Database, &Clients) -> Result<()>;
+
+#[test]
+fn members_recover_and_a_host_is_replaced_as_the_guide_says() {
+    check(&[
+        give_the_lock_to_a_lagging_standby,
+        force_an_election,
+        lose_wal,
+        replace_the_primarys_host,
+    ]);
+}
+
+#[test]
+fn an_empty_member_never_replaces_the_database() {
+    check(&[
+        lose_the_primary_during_a_copy,
+        empty_etcd_and_the_first_member,
+    ]);
+}
+
+/// After each scenario, all members must be healthy, and no acknowledged row may be lost.
+fn check(scenarios: &[Scenario]) {
     let _alone = alone().unwrap();
     let database = Database::start(4).unwrap();
     let clients = Clients::start(&database).unwrap();
-    scenario(&database, &clients).unwrap();
-    database.wait_until_healthy().unwrap();
-    clients.longest_pause(now()).unwrap();
-    let rows = clients.check_rows().unwrap();
-    noted("acknowledged rows, none lost", &rows.to_string());
+    for (number, scenario) in (1..).zip(scenarios) {
+        scenario(&database, &clients).unwrap();
+        database.wait_until_healthy().unwrap();
+        clients.longest_pause(now()).unwrap();
+        let rows = clients.check_rows().unwrap().to_string();
+        noted(&format!("scenario {number}: rows, none lost"), &rows);
+    }
 }
 
-#[test]
-fn a_host_is_replaced_as_the_guide_says() {
-    check(|database, _| {
-        replace(database, database.primary()?.host)?;
+fn replace_the_primarys_host(database: &Database, _: &Clients) -> Result<()> {
+    replace(database, database.primary()?.host)?;
+    database.wait_until_healthy()?;
+    let etcd = database.type_in("swarmlet exec etcd etcdctl member list")?;
+    let counts = (etcd.lines().count(), etcd.matches(", started,").count());
+    ensure!(counts == (3, 3), "{etcd}");
+    Ok(())
+}
+
+fn lose_the_primary_during_a_copy(database: &Database, clients: &Clients) -> Result<()> {
+    let hosts = &database.cluster.hosts;
+    database.query(
+        "CREATE TABLE ballast AS SELECT repeat('x', 1000) FROM generate_series(1, 100000)",
+    )?;
+    database.wait_until_healthy()?;
+    // The copy now takes about a minute. The fourth host is the worker, so the managers can lose another one.
+    hosts.limit_rate(Some("20mbit"))?;
+    replace(database, &hosts[3])?;
+    let new = wait_until(RECOVERY_LIMIT, "a copy, and three members of etcd", || {
+        let new = database.with_role("copying")?;
+        new.exec(&["test", "-d", "/data/new/base"])?;
+        database.type_in("swarmlet exec etcd etcdctl --endpoints etcd1:2379,etcd2:2379,etcd3:2379 endpoint health")?;
+        database.check_successor()?;
+        Ok(Some(new))
+    })?;
+    let old = database.primary()?;
+    database.power_off(old.host)?;
+    hosts.limit_rate(None)?;
+    new.exec(&["test", "!", "-e", "/data/current/base"])?;
+
+    let primary = database.wait_for_successor(&old)?;
+    ensure!(primary.name != new.name, "the empty member is the primary");
+    // A commit needs a standby, so the new member has completed another copy.
+    clients.longest_pause(now())?;
+    clients.check_rows()?;
+    database.power_on(old.host)
+}
+
+fn lose_wal(database: &Database, _: &Clients) -> Result<()> {
+    let hosts = &database.cluster.hosts;
+    let old = database.primary()?;
+    hosts.disconnect(old.host)?;
+    database.wait_for_successor(&old)?;
+    // The former primary has diverged, and pg_rewind needs these files.
+    wait_until(LATER, "a demoted primary", || {
+        let is_standby = old.exec(&["psql", "-Atc", "SELECT pg_is_in_recovery()"])?;
+        Ok((is_standby == "t").then_some(()))
+    })?;
+    old.exec(&["sh", "-c", "rm /data/current/pg_wal/0*[0-9A-F]"])?;
+    let copies = count_copies(&old)?;
+    hosts.connect(old.host)?;
+    database.wait_until_healthy()?;
+    ensure!(count_copies(&current(database, &old)?)? > copies, "no copy");
+
+    let standby = database.with_role("standby")?;
+    database.power_off(standby.host)?;
+    discard_wal(database)?;
+    database.power_on(standby.host)?;
+    database.wait_until_healthy()?;
+    let logs = current(database, &standby)?.logs()?;
+    ensure!(logs.contains("cannot catch up"), "{logs}");
+    Ok(())
+}
+
+fn empty_etcd_and_the_first_member(database: &Database, _: &Clients) -> Result<()> {
+    database.type_in(&guide("etcd has lost its quorum"))?;
+    database.wait_until_healthy()?;
+
+    let members = database.members()?;
+    let first = members.iter().find(|member| member.name == "db1");
+    let first = first.context("no db1")?;
+    if first.role == "primary" {
+        database.type_in(&guide("Switch over"))?;
         database.wait_until_healthy()?;
-        let etcd = database.type_in("swarmlet exec etcd etcdctl member list")?;
-        let counts = (etcd.lines().count(), etcd.matches(", started,").count());
-        ensure!(counts == (3, 3), "{etcd}");
-        Ok(())
-    });
+    }
+    database.type_in("swarmlet service scale db=0")?;
+    wait_until(LATER, "the end of all members", || {
+        Ok(members
+            .iter()
+            .all(|member| member.container().is_err())
+            .then_some(()))
+    })?;
+    let empty = "docker run --rm --network none -v shop_db-1:/data postgres-ha rm -r /data/current";
+    first.host.run("sh", &["-c", empty])?.success()?;
+    database.type_in("swarmlet exec etcd etcdctl del --prefix /service/")?;
+
+    database.type_in("swarmlet service scale --detach db=1")?;
+    let first = wait_until(LATER, "the empty member", || {
+        let first = current(database, first)?;
+        Ok(first.logs()?.contains("is empty").then_some(first))
+    })?;
+    // Creating a database takes about three seconds.
+    thread::sleep(Duration::from_secs(15));
+    ensure!(
+        first.exec(&["ls", "/data"])?.is_empty(),
+        "{}",
+        first.logs()?
+    );
+    database.type_in("swarmlet service scale db=3").map(drop)
 }
 
-#[test]
-fn the_primary_is_lost_during_the_first_copy_of_a_new_member() {
-    check(|database, clients| {
-        let hosts = &database.cluster.hosts;
-        database.query(
-            "CREATE TABLE ballast AS SELECT repeat('x', 1000) FROM generate_series(1, 100000)",
-        )?;
-        database.wait_until_healthy()?;
-        // The copy now takes about a minute. The fourth host is the worker, so the managers can lose another one.
-        hosts.limit_rate(Some("20mbit"))?;
-        replace(database, &hosts[3])?;
-        let new = wait_until(RECOVERY_LIMIT, "a copy, and three members of etcd", || {
-            let new = database.with_role("copying")?;
-            new.exec(&["test", "-d", "/data/new/base"])?;
-            database.type_in("swarmlet exec etcd etcdctl --endpoints etcd1:2379,etcd2:2379,etcd3:2379 endpoint health")?;
-            database.check_successor()?;
-            Ok(Some(new))
-        })?;
-        let old = database.primary()?;
-        database.power_off(old.host)?;
-        hosts.limit_rate(None)?;
-        new.exec(&["test", "!", "-e", "/data/current/base"])?;
-
-        let primary = database.wait_for_successor(&old)?;
-        ensure!(primary.name != new.name, "the empty member is the primary");
-        // A commit needs a standby, so the new member has completed another copy.
-        clients.longest_pause(now())?;
-        clients.check_rows()?;
-        database.power_on(old.host)
-    });
+fn give_the_lock_to_a_lagging_standby(database: &Database, clients: &Clients) -> Result<()> {
+    let name = database
+        .query("SELECT application_name FROM pg_stat_replication WHERE sync_state = 'async'")?;
+    let members = database.members()?;
+    let behind = members.iter().find(|member| member.name == name);
+    let behind = behind.context("no asynchronous standby")?;
+    let receiver = behind.exec(&["psql", "-Atc", "SELECT pid FROM pg_stat_wal_receiver"])?;
+    behind.exec(&["busybox", "kill", "-STOP", &receiver])?;
+    clients.wait_for_all()?;
+    database.type_in(&format!(
+        "swarmlet exec etcd etcdctl put /service/db/leader {name}"
+    ))?;
+    wait_until(LATER, "the release of the lock", || {
+        Ok(behind.logs()?.contains("releasing the lock").then_some(()))
+    })
 }
 
-#[test]
-fn members_that_cannot_catch_up_copy_the_primary() {
-    check(|database, _| {
-        let hosts = &database.cluster.hosts;
-        let old = database.primary()?;
-        hosts.disconnect(old.host)?;
-        database.wait_for_successor(&old)?;
-        // The former primary has diverged, and pg_rewind needs these files.
-        wait_until(LATER, "a demoted primary", || {
-            let is_standby = old.exec(&["psql", "-Atc", "SELECT pg_is_in_recovery()"])?;
-            Ok((is_standby == "t").then_some(()))
-        })?;
-        old.exec(&["sh", "-c", "rm /data/current/pg_wal/0*[0-9A-F]"])?;
-        let copies = count_copies(&old)?;
-        hosts.connect(old.host)?;
-        database.wait_until_healthy()?;
-        ensure!(count_copies(&current(database, &old)?)? > copies, "no copy");
-
-        let standby = database.with_role("standby")?;
-        database.power_off(standby.host)?;
-        discard_wal(database)?;
-        database.power_on(standby.host)?;
-        database.wait_until_healthy()?;
-        let logs = current(database, &standby)?.logs()?;
-        ensure!(logs.contains("cannot catch up"), "{logs}");
-        Ok(())
-    });
-}
-
-#[test]
-fn an_empty_etcd_and_an_empty_member_do_not_replace_the_database() {
-    check(|database, _| {
-        database.type_in(&guide("etcd has lost its quorum"))?;
-        database.wait_until_healthy()?;
-
-        let members = database.members()?;
-        let first = members.iter().find(|member| member.name == "db1");
-        let first = first.context("no db1")?;
-        if first.role == "primary" {
-            database.type_in(&guide("Switch over"))?;
-            database.wait_until_healthy()?;
-        }
-        database.type_in("swarmlet service scale db=0")?;
-        wait_until(LATER, "the end of all members", || {
-            Ok(members
-                .iter()
-                .all(|member| member.container().is_err())
-                .then_some(()))
-        })?;
-        let empty =
-            "docker run --rm --network none -v shop_db-1:/data postgres-ha rm -r /data/current";
-        first.host.run("sh", &["-c", empty])?.success()?;
-        database.type_in("swarmlet exec etcd etcdctl del --prefix /service/")?;
-
-        database.type_in("swarmlet service scale --detach db=1")?;
-        let first = wait_until(LATER, "the empty member", || {
-            let first = current(database, first)?;
-            Ok(first.logs()?.contains("is empty").then_some(first))
-        })?;
-        // Creating a database takes about three seconds.
-        thread::sleep(Duration::from_secs(15));
-        ensure!(
-            first.exec(&["ls", "/data"])?.is_empty(),
-            "{}",
-            first.logs()?
-        );
-        database.type_in("swarmlet service scale db=3").map(drop)
-    });
-}
-
-#[test]
-fn a_member_that_lacks_commits_is_not_promoted_even_with_the_lock() {
-    check(|database, clients| {
-        let name = database
-            .query("SELECT application_name FROM pg_stat_replication WHERE sync_state = 'async'")?;
-        let members = database.members()?;
-        let behind = members.iter().find(|member| member.name == name);
-        let behind = behind.context("no asynchronous standby")?;
-        let receiver = behind.exec(&["psql", "-Atc", "SELECT pid FROM pg_stat_wal_receiver"])?;
-        behind.exec(&["busybox", "kill", "-STOP", &receiver])?;
-        clients.wait_for_all()?;
-        database.type_in(&format!(
-            "swarmlet exec etcd etcdctl put /service/db/leader {name}"
-        ))?;
-        wait_until(LATER, "the release of the lock", || {
-            Ok(behind.logs()?.contains("releasing the lock").then_some(()))
-        })
-    });
-}
-
-#[test]
-fn without_a_synchronous_standby_only_the_operator_starts_an_election() {
-    check(|database, _| {
-        let (old, standby) = (database.primary()?, database.with_role("standby")?);
-        database.power_off(old.host)?;
-        let record = format!(r#"{{"leader":"{}","sync_standby":null}}"#, old.name);
-        let endpoints = "--endpoints=etcd1:2379,etcd2:2379,etcd3:2379";
-        wait_until(LATER, "a leader of etcd", || {
-            standby
-                .exec(&["etcdctl", endpoints, "put", "/service/db/sync", &record])
-                .map(Some)
-        })?;
-        // Twice the lifetime of the lock.
-        thread::sleep(Duration::from_secs(40));
-        let lock = standby.exec(&["etcdctl", endpoints, "get", "/service/db/leader"])?;
-        ensure!(lock.is_empty(), "{lock}");
-        database.type_in(&guide("No standby is known to be complete"))?;
-        database.wait_for_successor(&old)?;
-        database.power_on(old.host)
-    });
+fn force_an_election(database: &Database, _: &Clients) -> Result<()> {
+    let (old, standby) = (database.primary()?, database.with_role("standby")?);
+    database.power_off(old.host)?;
+    let record = format!(r#"{{"leader":"{}","sync_standby":null}}"#, old.name);
+    let endpoints = "--endpoints=etcd1:2379,etcd2:2379,etcd3:2379";
+    wait_until(LATER, "a leader of etcd", || {
+        standby
+            .exec(&["etcdctl", endpoints, "put", "/service/db/sync", &record])
+            .map(Some)
+    })?;
+    // Twice the lifetime of the lock.
+    thread::sleep(Duration::from_secs(40));
+    let lock = standby.exec(&["etcdctl", endpoints, "get", "/service/db/leader"])?;
+    ensure!(lock.is_empty(), "{lock}");
+    database.type_in(&guide("No standby is known to be complete"))?;
+    database.wait_for_successor(&old)?;
+    database.power_on(old.host)
 }
 
 fn replace(database: &Database, host: &Host) -> Result<()> {

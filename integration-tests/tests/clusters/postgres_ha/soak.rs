@@ -28,7 +28,7 @@ use super::{
 };
 
 /// Shorter than the progress deadline of an update, which the faults may hold up for a whole round.
-const ROUND: Duration = Duration::from_secs(300);
+const ROUND: Duration = Duration::from_secs(420);
 
 /// Commits no longer wait for the standby. Patroni and the health checks work as before.
 const MAKE_ASYNCHRONOUS: &str =

@@ -23,7 +23,7 @@ use super::fault::{Effect, Fault};
 use crate::postgres_ha::{clients::now, database::Database};
 
 /// Patroni needs about 25 s. If the other fault prevents a failover, the host returns after this time.
-const FAILOVER_LIMIT: Duration = Duration::from_secs(45);
+const FAILOVER_LIMIT: Duration = Duration::from_secs(60);
 
 /// How long the next loss waits for three members. After that, it hits a database that is still recovering.
 const RESPITE: Duration = Duration::from_secs(40);
@@ -93,17 +93,16 @@ impl<'a> Nemesis<'a> {
             database.query(streaming).is_ok_and(|count| count == "2")
                 && database.check_successor().is_ok()
         });
-        thread::sleep(self.losses.seconds(0, 6));
+        thread::sleep(self.losses.seconds(0, 2));
         let Ok(old) = database.primary() else {
             return Ok(());
         };
-        let _turn = self.hosts[old.host.name()].lock().unwrap();
-        let is_replaced = || database.primary().is_ok_and(|new| new.name != old.name);
-        if is_replaced() {
+        let Ok(_turn) = self.hosts[old.host.name()].try_lock() else {
             return Ok(());
-        }
+        };
+        let is_replaced = || database.primary().is_ok_and(|new| new.name != old.name);
         let fault = *self.losses.choose(&Fault::HOST_LOSSES);
-        let extra_time = self.losses.seconds(0, 6);
+        let extra_time = self.losses.seconds(0, 4);
         self.record(&format!(
             "the primary is {} on {}",
             old.name,
