@@ -43,7 +43,8 @@ impl Usage {
             ),
             // Fewer than one for each failover of an hour.
             ("descriptors of the daemon", descriptors(daemon)?, 29),
-            ("descriptors of the balancer", descriptors(balancer)?, 29),
+            // About 20 more once the primary has been on each host.
+            ("descriptors of the balancer", descriptors(balancer)?, 49),
             (
                 "data directory, MiB",
                 mebibytes(host, &host.data_directory())?,
