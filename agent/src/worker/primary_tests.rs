@@ -20,9 +20,9 @@ async fn passing() -> (FakeRuntime, Setup) {
     let runtime = FakeRuntime::new();
     runtime.start_with(Health::Starting);
     runtime.answer_commands(Duration::ZERO, 0);
-    let mut setup = worker(&runtime);
+    let setup = worker(&runtime);
     setup.assign(&[member("check")]).await;
-    setup.reaches(1, TaskState::Starting).await;
+    setup.until("checked", |runtime| checks(runtime) > 0).await;
     assert_eq!(claim_after(&setup, 100).await, Some(Passes));
     (runtime, setup)
 }

@@ -244,8 +244,11 @@ fn traffic_follows_the_primary_of_redis() -> Result<()> {
     let db = Database::start()?;
     let (cluster, hosts) = (&db.cluster, &db.cluster.hosts);
     let between_members = Client::connect(&db.members[2].network, db.members[1].address)?;
-    let held = follow(&db, 1).context("a new check")?;
+    let mut held = follow(&db, 1).context("a new check")?;
     disturbances_cost_no_connection(&db, &held, 1)?;
+    // The connections so far are those of the replaced balancer, which gets each table first.
+    held.extend(db.connect(&ALL)?);
+    write_to(&held, 1)?;
 
     let leader = wait_until(SOON, "a leader", || cluster.leader(&hosts[0]).map(Some))?;
     let held = db

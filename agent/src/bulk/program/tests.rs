@@ -1,5 +1,6 @@
 //! Real shells on this machine take the place of a container.
 
+use std::os::unix::process::ExitStatusExt;
 use std::process::Stdio;
 
 use futures_util::FutureExt;
@@ -20,7 +21,11 @@ impl ExecProcess for Local {
     }
 
     fn exit_code(&self) -> BoxFuture<'_, Result<Option<i32>, RuntimeError>> {
-        async { Ok(self.0.lock().await.wait().await.unwrap().code()) }.boxed()
+        async {
+            let status = self.0.lock().await.wait().await.unwrap();
+            Ok(status.code().or(status.signal().map(|signal| 128 + signal)))
+        }
+        .boxed()
     }
 }
 

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use tokio::sync::oneshot;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
-use super::CheckResult;
+use super::{CheckResult, STUCK_WAIT};
 use crate::bulk::program::{Exec, processes};
 use crate::runtime::RuntimeError;
 use crate::runtime::exec::ExecCommand;
@@ -33,10 +33,14 @@ pub(super) async fn run(
         Err(_) => report(CheckResult::late()),
     }
     let end = async {
-        if let Ok(pid) = pid.await {
+        let Ok(pid) = pid.await else {
+            return std::future::pending().await;
+        };
+        // An attempt fails while the container is paused, or the engine hangs.
+        for attempt in 0.. {
             processes::end(exec, pid).await;
+            sleep(STUCK_WAIT.delay(attempt)).await;
         }
-        std::future::pending().await
     };
     // After the exit, the process ID may belong to another process, or to the task's next container.
     tokio::select! {
