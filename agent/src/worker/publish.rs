@@ -56,6 +56,11 @@ impl Worker {
         if status.state == TaskState::Orphaned {
             status.state = TaskState::Shutdown;
         }
+        if let Some(task) = &entry.task
+            && (entry.attempt > 0 || task.status.state == TaskState::Running)
+        {
+            status = swarmlet_core::primary::status_after_restart(task, status);
+        }
         outbox::publish(&self.outbox, id, &status);
         self.changed();
     }

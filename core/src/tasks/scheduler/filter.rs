@@ -201,7 +201,7 @@ fn has_platform(node: &Node, spec: &TaskSpec) -> bool {
 }
 
 /// Whether the node's engine is available. Nodes without an engine always pass.
-fn engine_answers(node: &Node) -> bool {
+pub(crate) fn engine_answers(node: &Node) -> bool {
     node.description.runtime == RuntimeKind::Process || !node.description.engine_version.is_empty()
 }
 

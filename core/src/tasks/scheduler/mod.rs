@@ -33,6 +33,7 @@ pub(crate) use balance::moves;
 pub(crate) use census::{FAULTY, is_recent_failure, next_forgotten_failure};
 pub(crate) use displaced::{Displacement, displacement, is_displaced, is_evicted};
 pub(crate) use eligible::{keeps, keeps_last, takes, wanted};
+pub(crate) use filter::engine_answers;
 pub use filter::{Refusal, suits};
 pub(crate) use other_hosts::{NewHost, fit_elsewhere, lacks_node};
 pub(crate) use relocation::could_take;

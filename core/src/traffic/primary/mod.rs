@@ -30,6 +30,7 @@
 //! | there is no quorum | tables stay. The primary's node refuses clients once the check fails, and no successor gets them. |
 //! | a host is cut off | it keeps its table, so its own clients reach its member for as long as that passes |
 //! | a former primary returns and still passes | the present one keeps the traffic; a finding follows |
+//! | a host reboots | its member is unhealthy and has no claim until its new container was checked |
 //! | several pass, and none of them is the recorded primary | clients wait |
 //! | no member takes over from a stopped primary | its slot starts again after [`TAKEOVER_TIMEOUT`], also on a drained node |
 
@@ -46,7 +47,7 @@ use std::time::Duration;
 use crate::command::Command;
 use crate::model::{
     Availability, Node, NodeId, NodeState, PrimaryClaim, PrimaryNote, PrimaryStatus, Service,
-    Switchover, Task, TaskId, Timestamp,
+    Switchover, Task, TaskId, TaskState, TaskStatus, Timestamp,
 };
 use crate::state::State;
 
@@ -120,6 +121,19 @@ pub fn confirmed<'a>(state: &'a State, service: &Service) -> Option<&'a Task> {
 pub(crate) fn claimants<'a>(state: &'a State, service: &Service) -> impl Iterator<Item = &'a Task> {
     let tasks = state.tasks_of(&service.id);
     tasks.filter(|task| passes(task) && is_on_ready_node(state, task))
+}
+
+/// What a node reports about a task that it has started again in place, as after a reboot.
+///
+/// Managers ignore a state that goes back. They would keep a member's earlier health and claim until it is healthy again, so
+/// it is reported as running and unhealthy.
+#[must_use]
+pub fn status_after_restart(task: &Task, mut status: TaskStatus) -> TaskStatus {
+    if task.primary_check.is_some() && status.state < TaskState::Running {
+        status.state = TaskState::Running;
+        status.container.get_or_insert_default().ejected = true;
+    }
+    status
 }
 
 /// Brings the record of each service up to date.

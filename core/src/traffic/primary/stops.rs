@@ -17,7 +17,7 @@ use super::{
     switchover,
 };
 use crate::model::{Service, Task, Timestamp};
-use crate::scheduler::{Displacement, displacement, is_displaced, wanted};
+use crate::scheduler::{Displacement, displacement, engine_answers, is_displaced, wanted};
 use crate::state::State;
 
 /// For this long after a change among the members, a failing health check may only reflect that change.
@@ -189,6 +189,7 @@ fn is_fit(state: &State, service: &Service, task: &Task, now: Timestamp) -> bool
         && task.is_healthy()
         && task.status.at.after(REPORTS_ARRIVE) <= now
         && has_fresh_reports(state, task, now)
+        && node_of(state, task).is_some_and(engine_answers)
         && !service.primary.is_copying(task)
         && state.hold_of(task).is_none()
 }

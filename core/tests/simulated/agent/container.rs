@@ -8,6 +8,7 @@ use swarmlet_core::model::{
     TaskStatus, Timestamp,
 };
 use swarmlet_core::orchestrator::restart_in_place;
+use swarmlet_core::primary;
 
 use crate::options::seconds;
 
@@ -79,6 +80,7 @@ pub(super) struct Container {
     pub(super) claim: Option<PrimaryClaim>,
     pub(super) evidence: SuccessorEvidence,
     since: Timestamp,
+    is_restarted: bool,
     port: u16,
     /// The closed targets, if the node probes them.
     closed: Option<Vec<u16>>,
@@ -111,6 +113,7 @@ impl Container {
             claim: None,
             evidence: SuccessorEvidence::default(),
             since: now,
+            is_restarted: false,
             port,
             closed: None,
             error,
@@ -198,6 +201,7 @@ impl Container {
     pub(super) fn begin_again(&mut self, now: Timestamp) {
         self.task.restart = self.planned.take().unwrap_or(self.task.restart);
         (self.error, self.signalled) = (None, None);
+        self.is_restarted = true;
         self.enter(TaskState::Accepted, now);
     }
 
@@ -215,6 +219,14 @@ impl Container {
     pub(super) fn fail(&mut self, state: TaskState, error: &str, now: Timestamp) {
         self.enter(state, now);
         self.error = Some(error.to_owned());
+    }
+
+    pub(super) fn reported_status(&self, now: Timestamp) -> TaskStatus {
+        if self.is_restarted {
+            primary::status_after_restart(&self.task, self.status(now))
+        } else {
+            self.status(now)
+        }
     }
 
     pub(super) fn status(&self, now: Timestamp) -> TaskStatus {

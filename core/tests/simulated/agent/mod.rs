@@ -265,7 +265,7 @@ impl Agent {
         self.containers
             .iter()
             .filter(|(_, container)| reported.contains(&container.state))
-            .map(|(id, container)| (id.clone(), container.status(now)))
+            .map(|(id, container)| (id.clone(), container.reported_status(now)))
             .collect()
     }
 

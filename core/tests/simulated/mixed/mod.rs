@@ -83,6 +83,20 @@ fn slow_a_database_with_a_primary_meets_many_more_faults() {
 }
 
 #[test]
+fn a_former_primary_that_is_not_healthy_after_a_reboot_loses_its_claim() {
+    let scenario = "
+        cluster 5 seed=515891
+        file db primary
+        file web after=db:healthy
+        deploy app:2
+        drain n1
+        run 16s
+        power-off n3
+        break 1";
+    assert_eq!(play(scenario, Trace::Off).breaches, []);
+}
+
+#[test]
 fn a_hold_replaces_old_tasks_whose_port_another_service_has_taken() {
     let scenario = "
         cluster 4
