@@ -117,8 +117,10 @@ fn lose_the_cluster(database: &Database) -> Result<()> {
     )?;
     let hosts = &database.cluster.hosts;
     hosts.reset()?;
-    let restore =
-        "swarmlet cluster restore --yes --advertise-addr 10.0.0.1 --key-file key $PWD/sets";
+    let address = hosts[0].address();
+    let restore = format!(
+        "swarmlet cluster restore --yes --advertise-addr {address} --key-file key $PWD/sets"
+    );
     // One host is not enough for three members.
     let output = said(database, &format!("! {restore}"))?;
     let join = output
@@ -156,6 +158,6 @@ fn as_client(database: &Database, statement: &str) -> Result<String> {
 /// Runs commands, and returns their output and their messages.
 fn said(database: &Database, lines: &str) -> Result<String> {
     let output = database.type_in(&format!("exec 2>&1; {lines}"))?;
-    println!("$ {lines}\n{output}");
+    eprintln!("$ {lines}\n{output}");
     Ok(output)
 }

@@ -486,13 +486,11 @@ fn volume() -> impl Strategy<Value = Volume> {
         |(name, version, created_at, node, hostname, note)| Volume {
             data_since: note.as_ref().map(|it| it.data),
             outdated_until: note.as_ref().map(|it| it.backup.at),
-            incomplete: note
-                .as_ref()
-                .map(|note| swarmlet_core::model::IncompleteData {
-                    since: note.data,
-                    is_partly_loaded: note.backup.is_dump,
-                    safety_dump: Some(note.volume.clone()),
-                }),
+            incomplete: note.as_ref().map(|note| IncompleteData {
+                since: note.data,
+                is_partly_loaded: note.backup.is_dump,
+                safety_dump: Some(note.volume.clone()),
+            }),
             last_backup: note.map(|it| it.backup),
             is_per_node: name.len().is_multiple_of(2),
             identity: name.ends_with('1').then(|| hostname.clone()),
