@@ -220,14 +220,14 @@ impl ScheduleService {
         let state = self.0.state();
         let marked = backup_schedule::marked(&state);
         let names = state.volumes().map(|volume| volume.name.clone());
-        let (marked, mut unmarked): (_, Vec<_>) = names.partition(|name| marked.contains_key(name));
+        let mut unmarked = Vec::from_iter(names.filter(|name| !marked.contains_key(name)));
         unmarked.retain(|name| !backup_schedule::is_skipped(&state, name));
         let names = Vec::from_iter(unmarked.iter().map(String::as_str));
         Response::new(v1::BackupScheduleResponse {
             schedule: state.backup_schedule().map(Into::into),
             now_ms: self.0.now().0,
             advice: backup_schedule::mark_advice(&state, &names),
-            marked,
+            marked: backup_schedule::planned(&state).into_keys().collect(),
             unmarked,
         })
     }

@@ -191,6 +191,9 @@ impl Volumes {
             done.summary,
             kept.unwrap_or_default()
         );
+        if state.backup_schedule().is_some() && !request.is_automatic {
+            done.summary += " To back up the restored data after you have checked it, run `swarmlet cluster backups run`.";
+        }
         Ok(done)
     }
 
@@ -245,10 +248,10 @@ impl Volumes {
         };
         match failed_objects(&error).filter(|_| request.load.is_none()) {
             Some(objects) => failed(format_args!(
-                "{objects}. Now {problem}: {advice}; to load the rows without these objects, run {}",
+                "{objects}; {problem}: {advice}; to load the rows without these objects, run {}",
                 loader::retry_command(OperationKind::Load, &request.name, "--skip-failed")
             )),
-            None => failed(format_args!("{error}. Now {problem}: {advice}")),
+            None => failed(format_args!("{error}; {problem}: {advice}")),
         }
     }
 
