@@ -143,7 +143,7 @@ impl Figures {
                 self.primary_changes.to_string(),
             ),
             (
-                "acknowledged rows, all found",
+                "acknowledged rows at the last check without a loss",
                 self.checked_rows.to_string(),
             ),
             (
