@@ -72,7 +72,7 @@ pub struct OwnTask {
     pub listening: Vec<u16>,
     /// Whether its container runs and is healthy.
     pub serving: bool,
-    /// Its newest claim, for a table that names it as a primary; `None` if it cannot have connections.
+    /// The newest claim of the task, for a table that names it as a primary; `None` if it cannot have connections.
     pub primary_claim: Option<PrimaryClaim>,
     /// Whether one of its containers has an IAM role.
     pub has_role: bool,

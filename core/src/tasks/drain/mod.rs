@@ -103,7 +103,7 @@ fn drained(
     }
     let service = state.service(&task.service);
     if service.is_some_and(|service| service.spec.has_primary()) {
-        let cause = "clients wait for a primary, so its connections are not awaited";
+        let cause = "a member of a service with a primary does not wait for its connections";
         return Some((Effect::Stopped, cause.to_owned()));
     }
     let drain = Drain {
