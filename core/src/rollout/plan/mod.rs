@@ -21,7 +21,7 @@ use crate::model::{
 };
 use crate::random::Random;
 use crate::state::State;
-use crate::{deployment, rebalance, verdict};
+use crate::{deployment, primary, rebalance, verdict};
 
 use projection::Projection;
 
@@ -209,7 +209,29 @@ pub fn plan(
     let mut steps = compare::objects(&before.state, &after.state);
     let is_complete = after.settle() && calm;
     steps.extend(compare::tasks(&before.state, &after));
+    note_switchovers(&before.state, &mut steps);
     Ok(Plan { steps, is_complete })
+}
+
+/// Steps are listed by slot, so they do not show that a primary is replaced last.
+fn note_switchovers(state: &State, steps: &mut [Step]) {
+    let services = state
+        .services()
+        .filter(|service| service.spec.has_standbys());
+    for primary in services.filter_map(|service| primary::serving(state, service)) {
+        let object = Object::Task(primary.name());
+        for step in steps.iter_mut().filter(|step| step.object == object) {
+            step.reason = match (step.action, step.reason.take()) {
+                (Action::Replace, None) => {
+                    Some("the primary: it comes last, with a switchover".to_owned())
+                }
+                (Action::Wait, Some(reason)) => {
+                    Some(format!("the primary switches over; {reason}"))
+                }
+                (_, reason) => reason,
+            };
+        }
+    }
 }
 
 fn commands(state: &State, change: &Change, random: &mut Random) -> Vec<Command> {

@@ -221,7 +221,9 @@ pub(crate) fn judge_alone(state: &State, id: &ServiceId, goal: &Goal, now: Times
     let ended = status.filter(|status| !is_earlier(status));
     let failure = case.failed_step(service).filter(|_| !stays_paused);
     let failure = failure.or_else(|| update_failure(state, service, ended?, aim, now));
-    let failure = failure.or_else(|| case.failure());
+    let is_excused = case.absent_members().is_some();
+    let is_complete = (is_excused || case.tally.is_complete()) && !case.awaits_claims();
+    let failure = failure.or_else(|| case.failure().filter(|_| !is_excused));
     let mut report = Report {
         verdict: Verdict::Open,
         progress: case.tally.progress(now),
@@ -230,7 +232,7 @@ pub(crate) fn judge_alone(state: &State, id: &ServiceId, goal: &Goal, now: Times
     };
     match failure.or_else(|| case.blocked()) {
         Some(failure) => report.verdict = Verdict::Failed(failure),
-        None if case.tally.is_complete() && !case.awaits_step(aim) => case.verify(&mut report),
+        None if is_complete && !case.awaits_step(aim) => case.verify(&mut report),
         None => report.progress.outlook = Some(case.outlook()),
     }
     if report.failure().is_some() {

@@ -11,7 +11,10 @@ use std::collections::BTreeSet;
 
 use super::addresses::{self, Addresses};
 use super::volumes::Homes;
-use super::{dependencies, filter, full_disks, nodes_with_data, relocation, tied_volumes, writers};
+use super::{
+    Displacement, dependencies, displacement, filter, full_disks, nodes_with_data, relocation,
+    tied_volumes, writers,
+};
 use crate::images::copies_of;
 use crate::model::{Node, Task, TaskState};
 use crate::rules::placement;
@@ -62,6 +65,25 @@ pub(crate) fn fits_in_place_of(state: &State, task: &Task, old: &Task) -> bool {
     fits(node, &load, task)
         && accepts(state, node, task)
         && addresses::suffice_in_place_of(state, node, task, old)
+}
+
+/// Why a pending member of a service with standbys waits, if that is only because its predecessor still runs.
+pub(super) fn wait_of_member(state: &State, task: &Task) -> Option<String> {
+    state
+        .service(&task.service)
+        .filter(|service| service.spec.has_standbys())?;
+    let old = state
+        .tasks_in(&task.service, task.slot)
+        .find(|old| old.has_started())?;
+    match displacement(state, old) {
+        Some(Displacement::Drained(host)) if old.is_member() => Some(format!(
+            "its node {host} is drained, but the member stops only while all others are healthy"
+        )),
+        None if fits_in_place_of(state, task, old) => {
+            Some("starts once its predecessor has stopped".to_owned())
+        }
+        _ => None,
+    }
 }
 
 /// Whether a node can take a task now.

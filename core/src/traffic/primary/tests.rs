@@ -3,7 +3,7 @@ use crate::model::PrimaryClaim::{Fails, Passes, Unanswered};
 use crate::model::{Condition, ContainerStatus, Dependency, Mount, Notifier, TaskState};
 use crate::testing::{World, ingress, node_id, observed, service_id, spec, volume};
 use crate::verdict::{self, Aim, Goal, Verdict};
-use crate::{endpoints, exec, findings, notifications};
+use crate::{endpoints, exec, findings, notifications, plan};
 
 /// Three healthy members on four nodes, with slot 1 as the primary.
 struct Cluster(World);
@@ -476,4 +476,62 @@ fn the_name_of_the_service_stands_for_its_primary() {
     );
     cluster.claim(2, Passes);
     assert_eq!(named(&cluster), Ok(vec![2]));
+}
+
+#[test]
+fn a_lost_or_drained_standby_fails_no_command_but_a_broken_one_does() {
+    type Fault = fn(&mut Cluster);
+    let faults: [(Fault, bool); 3] = [
+        (
+            |cluster| cluster.0.node_is(cluster.host(2), NodeState::Down),
+            true,
+        ),
+        (
+            |cluster| cluster.0.availability(cluster.host(2), Availability::Drain),
+            true,
+        ),
+        (|cluster| cluster.eject(2, true), false),
+    ];
+    for (fault, converges) in faults {
+        let mut cluster = Cluster::new();
+        let goal = cluster.goal();
+        fault(&mut cluster);
+        cluster.run(70);
+        let report = cluster.judge(1, &goal);
+        assert_eq!(
+            report.verdict == Verdict::Converged,
+            converges,
+            "{report:?}"
+        );
+        assert_eq!(
+            report.warnings.concat().contains("the host of db.2"),
+            converges
+        );
+    }
+}
+
+#[test]
+fn a_plan_replaces_all_members_and_names_the_switchover() {
+    let cluster = Cluster::new();
+    let mut spec = Box::new(cluster.service().spec.clone());
+    spec.task.force_update += 1;
+    let change = plan::Change::UpdateService {
+        id: service_id(1),
+        expected: cluster.service().version,
+        spec,
+    };
+    let plan = plan::plan(&cluster.0.state, &[change], cluster.0.now, 1).unwrap();
+    let replaced = plan
+        .steps
+        .iter()
+        .filter(|step| step.action == plan::Action::Replace);
+    let reasons = Vec::from_iter(replaced.map(|step| step.reason.as_deref()));
+    assert_eq!(
+        reasons,
+        [
+            Some("the primary: it comes last, with a switchover"),
+            None,
+            None
+        ]
+    );
 }
