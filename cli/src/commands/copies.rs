@@ -63,7 +63,7 @@ pub(super) async fn backup_advice(name: &str, client: &Client) -> Option<String>
 /// Names the volumes whose data has left the cluster with a removed node. The removal has succeeded in any case.
 pub(super) async fn tell_lost(node: &Node, client: &Client) {
     let volumes = client.volumes(None).await.unwrap_or_default();
-    let replicated = volumes_of_members(client).await.unwrap_or_default();
+    let replicated = volumes_of_members(&[], client).await.unwrap_or_default();
     for volume in volumes
         .iter()
         .filter(|it| it.node == node.id && !it.is_per_node)
@@ -84,8 +84,11 @@ pub(super) async fn tell_lost(node: &Node, client: &Client) {
     }
 }
 
-/// The volumes of members whose service has a task on a node. A restore would take all members back in time.
-async fn volumes_of_members(client: &Client) -> Result<BTreeSet<String>, ClientError> {
+/// The volumes of members whose service has a task on a node that is not `leaving`, and so another copy of the data.
+async fn volumes_of_members(
+    leaving: &[&str],
+    client: &Client,
+) -> Result<BTreeSet<String>, ClientError> {
     let mut volumes = BTreeSet::new();
     for service in client
         .services()
@@ -94,10 +97,13 @@ async fn volumes_of_members(client: &Client) -> Result<BTreeSet<String>, ClientE
         .filter(|service| service.spec.has_standbys())
     {
         let tasks = client.tasks(service.id.as_str(), "").await?;
-        if tasks
-            .iter()
-            .any(|task| task.is_live() && task.node.is_some())
-        {
+        if tasks.iter().any(|task| {
+            task.is_live()
+                && task
+                    .node
+                    .iter()
+                    .any(|node| !leaving.contains(&node.as_str()))
+        }) {
             volumes.extend(tasks.iter().flat_map(Task::volumes));
         }
     }
@@ -246,9 +252,13 @@ pub(super) async fn only_on(nodes: &[&str], rest: Rest, client: &Client) -> Resu
     let leaving = state
         .nodes()
         .filter(|node| nodes.contains(&node.id.as_str()));
+    let replicated = match rest {
+        Rest::OtherNodes => volumes_of_members(nodes, client).await?,
+        Rest::Nothing => BTreeSet::new(),
+    };
     let mut lines = Vec::new();
     for node in leaving {
-        lines.extend(warnings(&state, node, rest));
+        lines.extend(warnings(&state, node, rest, &replicated));
         let tasks = client.tasks("", node.id.as_str()).await?;
         lines.extend(tasks.iter().flat_map(|task| unnamed_data(task, node)));
     }
@@ -277,9 +287,9 @@ fn unnamed_data(task: &Task, node: &Node) -> Vec<String> {
     lost.chain(left).collect()
 }
 
-fn warnings(state: &State, node: &Node, rest: Rest) -> Vec<String> {
+fn warnings(state: &State, node: &Node, rest: Rest, replicated: &BTreeSet<String>) -> Vec<String> {
     let hostname = &node.description.hostname;
-    let held = volumes::held_by(state, node).map(|volume| {
+    let held = volumes::held_by(state, node).filter(|volume| !replicated.contains(&volume.name)).map(|volume| {
         let name = &volume.name;
         let advice = match rest {
             _ if volume.is_per_node => "the volume remains in Docker on that host".to_owned(),

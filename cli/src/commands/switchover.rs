@@ -89,14 +89,12 @@ fn still_running<'a>(
     let on_node = |task: &&Task| task.is_live() && task.node.as_ref() == Some(&node.id);
     let slots: Vec<u32> = tasks.iter().filter(on_node).map(|task| task.slot).collect();
     let others = tasks.iter().filter(|task| !slots.contains(&task.slot));
-    let word = condition::of(service, others, nodes, now()).word;
-    let state = if word.is_problem() {
-        format!(" (their state is {word})")
-    } else {
-        String::new()
-    };
+    let condition = condition::of(service, others, nodes, now());
+    let cause = condition
+        .detail
+        .unwrap_or_else(|| format!("see `swarmlet service ps {name}`"));
     format!(
-        "node {host} is drained, but its member of {name} keeps running until the service has one primary and all other \
-         members are healthy{state}: see `swarmlet service ps {name}`; before you stop the host, repeat this command until it succeeds"
+        "do not stop {host} yet: it is drained, but its member of {name} keeps running until the service has one primary \
+         and all other members are healthy: {cause}; afterwards, repeat this command"
     )
 }

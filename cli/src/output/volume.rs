@@ -73,6 +73,7 @@ impl VolumeUsers {
             (Some(OperationKind::Load), _) => "loading",
             (Some(OperationKind::Verify), _) => "verifying",
             (None, _) if swarmlet_core::volumes::is_in_doubt(&self.state, &volume) => "in doubt",
+            (None, _) if self.is_being_loaded(&volume) => "loading",
             (None, Presence::Present) if volume.incomplete.is_some() => "incomplete",
             (None, Presence::Missing) => "missing",
 
@@ -88,6 +89,18 @@ impl VolumeUsers {
             tasks,
             volume,
         }
+    }
+
+    /// Whether a volume is incomplete only because a restore still loads the primary of its service.
+    fn is_being_loaded(&self, volume: &Volume) -> bool {
+        let loads = self
+            .state
+            .operations()
+            .filter(|operation| operation.is_active());
+        let mut loaded = loads
+            .flat_map(|load| &load.volumes)
+            .filter_map(|name| self.state.volume(name));
+        volume.incomplete.is_some() && loaded.any(|other| other.incomplete == volume.incomplete)
     }
 }
 
