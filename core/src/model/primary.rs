@@ -55,6 +55,9 @@ pub struct PrimaryStatus {
     /// The volumes that started empty, and whose member has not been a healthy standby yet.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub empty_volumes: Vec<String>,
+    /// Whether clients are held until a user restores the data. Clients of the API cannot derive this.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub awaits_restore: bool,
 }
 
 /// The wait for another member to take over from a primary that was told to stop.

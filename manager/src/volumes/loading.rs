@@ -239,7 +239,7 @@ impl Volumes {
         }
         let (id, service) = (loader::job_id(&operation.id), &loading.service);
         self.note(format!(
-            "starting {service} on an empty volume, without a network"
+            "starting a separate container of {service} on an empty volume, without a network"
         ));
         let create = Command::CreateService {
             id: id.clone(),

@@ -4068,6 +4068,8 @@ pub struct PrimaryStatus {
     pub switchover: ::core::option::Option<Switchover>,
     #[prost(string, repeated, tag = "9")]
     pub empty_volumes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(bool, tag = "10")]
+    pub awaits_restore: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Switchover {

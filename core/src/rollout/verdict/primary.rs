@@ -5,9 +5,7 @@
 
 use super::{Case, Report, Verdict};
 use crate::model::{Availability, Failure, NodeId, Service, Task, TaskState, Timestamp};
-use crate::primary::{
-    REPORTS_ARRIVE, TAKEOVER_TIMEOUT, confirmed, holds_clients, is_restoring, vacancy_in,
-};
+use crate::primary::{REPORTS_ARRIVE, TAKEOVER_TIMEOUT, confirmed, is_restoring, vacancy_in};
 use crate::state::State;
 
 /// Judges a service once all services of a command have converged. `last_start` is when their last task started.
@@ -20,7 +18,7 @@ pub(super) fn judge(
 ) {
     let ran_before = |task: &Task| task.has_started() && task.status.at < since;
     let has_served = service.primary.task.is_some() || state.tasks_of(&service.id).any(ran_before);
-    if !has_served || service.primary.vacant_since.is_none() {
+    if !has_served || (service.primary.vacant_since.is_none() && !service.primary.awaits_restore) {
         return;
     }
     let problem = problem(state, service, now);
@@ -108,14 +106,7 @@ impl Case<'_> {
         {
             return None;
         }
-        let held = || {
-            format!(
-                "the clients of service {} wait for a restore: see `swarmlet doctor`",
-                service.spec.name
-            )
-        };
-        let reason = problem(self.state, service, self.now)
-            .or_else(|| holds_clients(self.state, service).then(held))?;
+        let reason = problem(self.state, service, self.now)?;
         Some(self.tally.failure(reason, None))
     }
 }

@@ -184,6 +184,7 @@ fn next_note(state: &State, service: &Service, now: Timestamp) -> PrimaryNote {
 fn next_status(state: &State, service: &Service, now: Timestamp) -> PrimaryStatus {
     let mut status = service.primary.clone();
     status.switchover = switchover(state, service, now);
+    status.awaits_restore = holds_clients(state, service) && !is_restoring(state, service);
     let eligible: Vec<&Task> = claimants(state, service)
         .filter(|task| !status.is_copying(task))
         .collect();

@@ -24,6 +24,12 @@ pub(crate) fn vacancy(
     now: Timestamp,
 ) -> Option<Vacancy> {
     let (name, status) = (&service.spec.name, &service.primary);
+    if status.awaits_restore && status.vacant_since.is_none() {
+        return Some(Vacancy {
+            cause: "its data is incomplete, and clients wait until a restore succeeds".to_owned(),
+            advice: "to see the command for that, run `swarmlet doctor`".to_owned(),
+        });
+    }
     let is_lost = |task: &Task| lost.iter().any(|node| task.node.as_ref() == Some(&node.id));
     let members = || {
         tasks
@@ -67,7 +73,9 @@ pub(crate) fn vacancy(
 
 /// [`vacancy`] with the tasks and the nodes of a state.
 pub(crate) fn vacancy_in(state: &State, service: &Service, now: Timestamp) -> Option<Vacancy> {
-    service.primary.vacant_since?;
+    if !service.spec.has_primary() {
+        return None;
+    }
     let tasks: Vec<&Task> = state.tasks_of(&service.id).collect();
     let lost: Vec<&Node> = state.nodes().filter(|node| !node.is_ready()).collect();
     vacancy(service, &tasks, &lost, now)

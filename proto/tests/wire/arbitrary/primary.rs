@@ -36,6 +36,7 @@ pub(super) fn status() -> BoxedStrategy<PrimaryStatus> {
                 task,
                 slot,
                 since: times[0],
+                awaits_restore: slot % 2 == 0,
                 failover_at: times[1],
                 vacant_since: times[2],
                 contested_since: times[3],

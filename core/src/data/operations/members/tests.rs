@@ -192,6 +192,9 @@ fn the_history_and_a_failed_load_outlast_all_members() {
     );
     assert!(is_held(&world) && dump_source(&world.state, "db-1").is_err());
     assert_eq!(crate::volumes::backup_advice(&world.state, "db-1"), None);
+    let (state, service) = (&world.state, members(&world).service);
+    let word = crate::condition::of(service, state.tasks(), state.nodes(), world.now).word;
+    assert_eq!(word.to_string(), "no-primary");
 
     let (tasks, second) = (world.members(), begin_load(&mut world));
     assert!(restore_advice(members(&world)).contains(&first.kept_as.unwrap()));
