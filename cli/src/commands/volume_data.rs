@@ -2,11 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use prost::Message;
 use swarmlet_core::backup_schedule::dump_mark;
-use swarmlet_core::model::{Dump, LastBackup, Location};
+use swarmlet_core::model::{Dump, LastBackup, Location, OperationPhase};
 use swarmlet_core::verdict::Aim;
 use swarmlet_proto::bulk::{self, Inlet, Link, Outlet, Part};
 use swarmlet_proto::v1::volume_progress::Kind;
@@ -59,11 +60,13 @@ pub(super) async fn run(command: VolumeDataCommand, client: &Client) -> Result<(
                 eprintln!(
                     "{}",
                     match args.load {
+                        _ if loads_primary(&args.saved.volume, client).await =>
+                            "The restore continues, because it is already replacing the data: to follow it, run `swarmlet volume ls`",
                         Some(_) =>
                             "If loading the dump has started, it continues: to check, run `swarmlet volume ls`",
                         None =>
                             "The restore was interrupted. The volume is unchanged, unless all data had \
-                             already been transferred. A load into a primary continues: to check, run `swarmlet volume ls`",
+                             already been transferred: to check, run `swarmlet volume ls`",
                     }
                 );
                 std::process::exit(130);
@@ -97,6 +100,19 @@ pub(super) async fn run(command: VolumeDataCommand, client: &Client) -> Result<(
         backup_key::tell_once(client).await;
     }
     wait(&done.services, flags, client).await
+}
+
+/// Whether a load has begun to replace the data of a service with a primary. A user who has pressed Ctrl-C waits only briefly.
+async fn loads_primary(name: &str, client: &Client) -> bool {
+    let state = tokio::time::timeout(Duration::from_secs(2), super::copies::state(client)).await;
+    let Ok(Ok(state)) = state else { return false };
+    let mut loads = state
+        .operations()
+        .filter(|operation| operation.is_active() && operation.loads_primary());
+    state
+        .volume(name)
+        .is_some_and(|volume| volume.incomplete.is_some())
+        && loads.any(|load| load.phase == OperationPhase::Stopped)
 }
 
 fn report(done: &v1::VolumeDone) -> Result<()> {

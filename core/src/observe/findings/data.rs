@@ -109,7 +109,8 @@ fn incomplete(members: MemberVolumes<'_>, now: Timestamp) -> Option<Finding> {
     Some(
         Problem
             .of(BACKUPS, text, &restore_advice(members))
-            .posted(KIND, name, Some(now)),
+            .posted(KIND, name, Some(now))
+            .outage(),
     )
 }
 

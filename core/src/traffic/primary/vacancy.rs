@@ -61,11 +61,15 @@ pub(crate) fn vacancy(
         ),
         _ if members().any(|task| task.primary_claim() == Some(PrimaryClaim::Fails)) => (
             "no task passes the primary check".to_owned(),
-            format!("{logs}; to see the check, run `swarmlet service inspect --pretty {name}`"),
+            format!(
+                "to see whether the check is right, run `swarmlet service inspect --pretty {name}`; then {logs}"
+            ),
         ),
         _ => (
             "no task answers the primary check".to_owned(),
-            format!("{logs}; to see the check, run `swarmlet service inspect --pretty {name}`"),
+            format!(
+                "to see whether the check is right, run `swarmlet service inspect --pretty {name}`; then {logs}"
+            ),
         ),
     };
     Some(Vacancy { cause, advice })
