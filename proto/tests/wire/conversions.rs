@@ -94,7 +94,7 @@ const fn variants() -> usize {
             | Command::KeepTask { .. } => {}
         }
     }
-    69
+    70
 }
 
 #[test]

@@ -3,6 +3,12 @@ version: "3.9"
 name: app
 include: [{path: included.yaml, project_directory: ., env_file: []}]
 services:
+  patroni:
+    image: whoami
+    x-primary: {http: /primary, port: 8008}
+  sentinel:
+    image: whoami
+    x-primary: {command: is-master}
   web:
     image: web
     build: .
