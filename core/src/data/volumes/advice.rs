@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use super::{Presence, hostnames, is_in_doubt, is_recorded, newer_host, presence};
 use crate::backup_schedule;
 use crate::model::{Node, NodeId, Returning, Volume};
-use crate::primary::is_replicated;
+use crate::primary::other_copies_of;
 use crate::rules::members::MemberVolumes;
 use crate::rules::{AGREEING_STAMPS, is_in_force, stamps, volume::user};
 use crate::state::State;
@@ -109,6 +109,17 @@ pub(crate) fn remedy(state: &State, name: &str, other: Option<&str>) -> String {
         (None, Some(other)) => other.to_owned(),
         (None, None) => format!("restore it with `swarmlet volume restore {name} FILE`"),
     }
+}
+
+/// Whether a volume belongs to a member, and another member of its service still has the data.
+pub(crate) fn is_replicated(state: &State, name: &str) -> bool {
+    other_copies_of(state, name).into_iter().any(|volume| {
+        state.node(&volume.node).is_some()
+            && matches!(
+                presence(state, volume),
+                Presence::Present | Presence::Unknown
+            )
+    })
 }
 
 /// How a member of a service with a primary gets its data from the others. `node` is that of its volume.

@@ -47,7 +47,7 @@ mod tests;
 use std::collections::BTreeSet;
 
 pub use advice::{backup_advice, hinders_removal};
-pub(crate) use advice::{choices, doubt, remedy};
+pub(crate) use advice::{choices, doubt, is_replicated, remedy};
 pub(crate) use drivers::check_drivers;
 pub use search::{external, outdated_choice};
 pub(crate) use search::{may_get, old_copies, other_copies, unconfirmed, unrecorded};

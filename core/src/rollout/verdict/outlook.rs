@@ -9,7 +9,7 @@ use crate::model::{
     TaskState, Timestamp, UpdateState,
 };
 use crate::one_off::steps;
-use crate::orchestrator::{kept_ports, ports::is_deaf, slot::is_steady, updater};
+use crate::orchestrator::{kept_ports, member_stops, ports::is_deaf, slot::is_steady, updater};
 use crate::safe_rollback;
 use crate::scheduler::{self, dependencies};
 use crate::state::State;
@@ -83,7 +83,7 @@ impl Case<'_> {
                 )
             }),
         };
-        let doing = crate::primary::update_wait(state, service, self.now);
+        let doing = member_stops::update_wait(state, service, self.now);
         let doing = doing.or_else(|| awaited_task(state, service));
         self.until(
             doing.as_deref().unwrap_or("watches its new tasks"),

@@ -1,7 +1,7 @@
 //! When decisions must be made again although nothing has happened.
 
 use crate::model::Timestamp;
-use crate::orchestrator::updater;
+use crate::orchestrator::{member_stops, updater};
 use crate::state::State;
 use crate::{drain, liveness, notices, one_off, operations, primary};
 
@@ -24,6 +24,7 @@ pub fn next_deadline(state: &State, now: Timestamp) -> Option<Timestamp> {
         .chain(one_off::deadlines(state))
         .chain(operations::deadlines(state))
         .chain(primary::deadlines(state))
+        .chain(member_stops::deadlines(state))
         .chain(updater::deadlines(state))
         .filter(|&deadline| deadline > now)
         .min()

@@ -30,6 +30,7 @@ mod fallback;
 mod global;
 mod job;
 pub(crate) mod kept_ports;
+pub(crate) mod member_stops;
 pub(crate) mod ports;
 mod reap;
 mod reconcile_slot;

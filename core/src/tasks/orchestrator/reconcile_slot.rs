@@ -3,15 +3,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::member_stops::{self, StartHold};
 use super::slot::{self, Slot};
 use super::task_list::TaskList;
 use super::updater::{Phase, Rollout};
 use super::{OUTDATED, Pass, ports, reap, restart};
 use crate::command::Command;
 use crate::model::{NodeId, Service, Task, TaskState, UpdateOrder};
-use crate::primary::StartHold;
+use crate::notices;
 use crate::restart_policy::is_over;
-use crate::{notices, primary};
 
 /// What a service's slots need.
 pub(super) struct SlotPlan {
@@ -74,7 +74,7 @@ fn reconcile_slot(
     let may_stop = |task: &&Task| {
         !service.spec.has_primary()
             || (!pass.is_second_stop(task)
-                && primary::may_leave_node(pass.state, service, task, pass.now))
+                && member_stops::may_leave_node(pass.state, service, task, pass.now))
     };
     let outgoing: TaskList<'_> = outgoing.iter().copied().filter(may_stop).collect();
     for task in &outgoing {
@@ -113,7 +113,7 @@ fn serve(pass: &mut Pass<'_>, slot: &Slot<'_>, stays: &Task, rollout: &Rollout) 
     let has_writer = rollout.has_one_writer && slot.has_writer();
     let is_due = stays.desired < TaskState::Running && stays.restart.not_before <= pass.now;
     if is_due && !waits && !has_writer {
-        match primary::start_hold(pass.state, stays, pass.now) {
+        match member_stops::start_hold(pass.state, stays, pass.now) {
             None => start(pass, stays),
             Some(StartHold::Takeover) => {}
             Some(StartHold::WrongNode) => {

@@ -41,7 +41,7 @@ use self::ending::end;
 pub(crate) use self::ending::fail;
 use self::guard::Guard;
 use super::slot::{self, Slot};
-use super::{fallback, kept_ports, ports};
+use super::{fallback, kept_ports, member_stops, ports};
 use crate::command::Command;
 use crate::model::{
     Bounds, FailureAction, Node, NodeState, Service, Task, TaskState, Timestamp, UpdateConfig,
@@ -503,7 +503,7 @@ impl Update<'_> {
                 .next();
             let waits = || new.filter_map(|task| wait_reason(self.state, task)).next();
             let cause = closed.map(|port| port.to_string()).or_else(waits);
-            let cause = primary::update_wait(self.state, self.service, self.now).or(cause);
+            let cause = member_stops::update_wait(self.state, self.service, self.now).or(cause);
             let cause = cause.or_else(|| super::nowhere(self.state, self.service));
             let cause = cause.map(|cause| format!(": {cause}")).unwrap_or_default();
             let hosts = crate::hosts::obstacle(self.state, self.service);

@@ -6,9 +6,8 @@
 use std::collections::BTreeMap;
 
 use crate::model::{Availability, Node, NodeId, NodeState};
-use crate::primary::is_replicated;
 use crate::state::State;
-use crate::volumes::{self, Presence};
+use crate::volumes::{self, Presence, is_replicated};
 
 /// The nodes of the volumes that were first placed in this pass.
 #[derive(Debug, Default)]

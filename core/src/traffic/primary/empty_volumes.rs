@@ -15,7 +15,6 @@ use crate::model::{
     HealthTest, PrimaryClaim, PrimaryNote, PrimaryStatus, Service, Task, Timestamp, Volume,
 };
 use crate::state::State;
-use crate::volumes::{Presence, presence};
 
 /// Without a health check, a failing command may only mean that the server has not started yet.
 const UNCHECKED_START: Duration = Duration::from_secs(10);
@@ -81,27 +80,20 @@ fn has_source(state: &State, service: &Service, now: Timestamp) -> bool {
     confirmed(state, service).is_some_and(|primary| has_fresh_reports(state, primary, now))
 }
 
-/// Whether a volume belongs to a member, and another member of its service still has the data.
-pub(crate) fn is_replicated(state: &State, name: &str) -> bool {
-    let mut services = state
+/// If a volume belongs to a member: the filled volumes of the other members of its service.
+pub(crate) fn other_copies_of<'a>(state: &'a State, name: &str) -> Vec<&'a Volume> {
+    let mut copies = Vec::new();
+    for service in state
         .services()
-        .filter(|service| service.primary.task.is_some());
-    services.any(|service| {
+        .filter(|service| service.primary.task.is_some())
+    {
         let (owners, others): (Vec<&Task>, Vec<&Task>) = members(state, service)
             .partition(|task| slot_volumes(task).iter().any(|own| own == name));
-        let exists = |volume: &Volume| {
-            state.node(&volume.node).is_some()
-                && matches!(
-                    presence(state, volume),
-                    Presence::Present | Presence::Unknown
-                )
-        };
-        !owners.is_empty()
-            && others
-                .iter()
-                .flat_map(|task| data_of(state, service, task))
-                .any(exists)
-    })
+        if !owners.is_empty() {
+            copies.extend(others.iter().flat_map(|task| data_of(state, service, task)));
+        }
+    }
+    copies
 }
 
 pub(super) fn deadlines(state: &State, service: &Service) -> impl Iterator<Item = Timestamp> {

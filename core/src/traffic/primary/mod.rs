@@ -12,8 +12,8 @@
 //! | does not answer its check | wait | continue until another task passes |
 //! | fails its check, ends, is told to stop, or loses its host | wait | are reset |
 //!
-//! `stops.rs` says when a member may stop, `empty_volumes.rs` how a lost member is rebuilt, and `hold.rs` when clients
-//! wait for a restore.
+//! `empty_volumes.rs` says how a lost member is rebuilt, `orchestrator/member_stops.rs` when a member may stop, and
+//! `hold.rs` when clients wait for a restore.
 //!
 //! # Invariants
 //!
@@ -37,7 +37,6 @@
 mod empty_volumes;
 mod hold;
 mod node_drain;
-mod stops;
 #[cfg(test)]
 mod tests;
 mod vacancy;
@@ -51,13 +50,10 @@ use crate::model::{
 };
 use crate::state::State;
 
-pub(crate) use empty_volumes::{is_replicated, reason_not_to_place};
+pub(crate) use empty_volumes::{other_copies_of, reason_not_to_place};
 pub(crate) use hold::is_restoring;
 pub use hold::{holds_clients, is_loading};
 pub use node_drain::{DrainProgress, drain_progress};
-pub(crate) use stops::{
-    StartHold, may_leave_node, next_to_replace, start_hold, stop_obstacle, update_wait,
-};
 pub(crate) use vacancy::{Vacancy, vacancy, vacancy_in};
 
 /// How long the members get to choose a primary. Patroni and Sentinel need about 30 s with their defaults.
@@ -159,9 +155,7 @@ pub(crate) fn deadlines(state: &State) -> impl Iterator<Item = Timestamp> {
         let switchover = service.primary.switchover.iter();
         let takeover =
             switchover.filter_map(|wait| takeover_deadline(state, &service.primary, wait.since));
-        takeover
-            .chain(stops::deadlines(state, service))
-            .chain(empty_volumes::deadlines(state, service))
+        takeover.chain(empty_volumes::deadlines(state, service))
     })
 }
 
@@ -215,7 +209,7 @@ fn next_status(state: &State, service: &Service, now: Timestamp) -> PrimaryStatu
 }
 
 /// The switchover as it is now, which the record may not show yet. Only a planned stop drains a task.
-fn switchover(state: &State, service: &Service, now: Timestamp) -> Option<Switchover> {
+pub(crate) fn switchover(state: &State, service: &Service, now: Timestamp) -> Option<Switchover> {
     let status = &service.primary;
     let known = status.switchover.as_ref();
     let primary = status.task.as_ref().and_then(|id| state.task(id));
@@ -271,11 +265,11 @@ fn is_on_ready_node(state: &State, task: &Task) -> bool {
 }
 
 /// A node that returns is ready a moment before its reports replace those from before its absence.
-fn has_fresh_reports(state: &State, task: &Task, now: Timestamp) -> bool {
+pub(crate) fn has_fresh_reports(state: &State, task: &Task, now: Timestamp) -> bool {
     node_of(state, task)
         .is_some_and(|node| node.is_ready() && node.status.since.after(REPORTS_ARRIVE) <= now)
 }
 
-fn node_of<'a>(state: &'a State, task: &Task) -> Option<&'a Node> {
+pub(crate) fn node_of<'a>(state: &'a State, task: &Task) -> Option<&'a Node> {
     state.node(task.node.as_ref()?)
 }

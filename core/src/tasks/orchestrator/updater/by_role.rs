@@ -1,10 +1,10 @@
-//! The update of a service with a primary: one member at a time, in the order of `core::primary`.
+//! The update of a service with a primary: one member at a time, in the order of `member_stops.rs`.
 //!
 //! It has no seats. A failover may turn a slot with a prepared task into the primary, and that slot would keep its seat.
 
 use super::{Change, Rollout, Update, is_new};
 use crate::model::Task;
-use crate::primary::{next_to_replace, stop_obstacle};
+use crate::orchestrator::member_stops::{next_to_replace, stop_obstacle};
 
 impl Update<'_> {
     pub(super) fn by_role(&self, rollout: &mut Rollout) {

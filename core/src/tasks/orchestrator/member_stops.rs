@@ -12,11 +12,11 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::time::Duration;
 
-use super::{
+use crate::model::{Service, Task, Timestamp};
+use crate::primary::{
     REPORTS_ARRIVE, TAKEOVER_TIMEOUT, confirmed, has_fresh_reports, is_loading, node_of, serving,
     switchover,
 };
-use crate::model::{Service, Task, Timestamp};
 use crate::scheduler::{Displacement, displacement, engine_answers, is_displaced, wanted};
 use crate::state::State;
 
@@ -172,11 +172,17 @@ pub(crate) fn update_wait(state: &State, service: &Service, now: Timestamp) -> O
     Some(format!("{} is replaced once {obstacle}", next.name()))
 }
 
-pub(super) fn deadlines(state: &State, service: &Service) -> impl Iterator<Item = Timestamp> {
-    let reports = changes(state, service).map(|at| at.after(REPORTS_ARRIVE));
-    reports
-        .chain([settled_at(state, service)])
-        .chain(outage_from(service))
+/// When a stop may become possible, or the reports of a node fresh, only because time passes.
+pub(crate) fn deadlines(state: &State) -> impl Iterator<Item = Timestamp> {
+    let services = state
+        .services()
+        .filter(|service| service.spec.has_primary());
+    services.flat_map(|service| {
+        let reports = changes(state, service).map(|at| at.after(REPORTS_ARRIVE));
+        reports
+            .chain([settled_at(state, service)])
+            .chain(outage_from(service))
+    })
 }
 
 fn is_old_member(service: &Service, task: &Task) -> bool {
