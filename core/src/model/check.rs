@@ -7,6 +7,7 @@ use serde::Serialize;
 
 use super::ports::{PortSpec, Protocol};
 use super::settings::CheckTiming;
+use super::text::is_path;
 
 /// How a node's agent checks whether a task accepts connections.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -132,17 +133,10 @@ impl Probe {
     }
 }
 
-/// Whether a text can be used unchanged as the path of a request.
-pub(super) fn is_path(path: &str) -> bool {
-    path.starts_with('/') && path.len() <= MAX_PATH && path.bytes().all(|b| b.is_ascii_graphic())
-}
-
-/// The maximum length of a check's path in bytes.
-const MAX_PATH: usize = 1024;
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::model::text::MAX_PATH;
 
     #[test]
     fn paths_may_name_a_port() {

@@ -56,6 +56,14 @@ fn escaped(text: &str, needs_escape: impl Fn(char) -> bool) -> Cow<'_, str> {
     Cow::Owned(shown)
 }
 
+/// Whether a text can be used unchanged as the path of a request.
+pub(super) fn is_path(path: &str) -> bool {
+    path.starts_with('/') && path.len() <= MAX_PATH && path.bytes().all(|b| b.is_ascii_graphic())
+}
+
+/// The maximum length of a check's path in bytes.
+pub(super) const MAX_PATH: usize = 1024;
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use super::check::{Check, InvalidProbe, Probe, is_path};
+use super::check::{Check, InvalidProbe, Probe};
 use super::container::{ContainerSpec, TaskSpec};
 use super::engine_network::EngineNetwork;
 use super::invalid::{InvalidSpec, invalid};
@@ -18,6 +18,7 @@ use super::ports::{Conflict, PortMode, PortSpec, Protocol};
 use super::service::ServiceSpec;
 use super::setting_places::Setting;
 use super::settings::{FailureAction, RestartCondition, UpdateConfig, Value};
+use super::text::is_path;
 
 /// The maximum size of an encoded service specification in bytes: it must fit in a log entry.
 pub const MAX_SPEC_BYTES: usize = 1 << 20;

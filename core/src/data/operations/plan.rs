@@ -9,7 +9,7 @@ use crate::model::{
 };
 use crate::rules::members::{MemberVolumes, hinders_stop};
 use crate::state::State;
-use crate::{anonymous_data, inner_volumes, scheduler};
+use crate::{anonymous_data, inner_volumes, primary, scheduler};
 
 /// An operation that may begin.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -108,7 +108,7 @@ pub fn plan_move(state: &State, name: &str, target: &Node) -> Result<Option<Plan
 /// # Errors
 /// The target cannot run the volume's services, or the restore would separate volumes that are used together.
 pub fn plan_restore(state: &State, name: &str, target: Option<&Node>) -> Result<Plan, Refused> {
-    refuse(super::members::hinders_files(state, name))?;
+    refuse(hinders_files(state, name))?;
     plan_files(state, name, target)
 }
 
@@ -257,7 +257,7 @@ pub fn running_user<'a>(state: &'a State, name: &str) -> Result<&'a Task, Refuse
     }
     let service = users.first().and_then(|task| state.service(&task.service));
     if let Some(service) = service.filter(|service| service.spec.has_primary()) {
-        return super::members::confirmed_primary(state, service);
+        return confirmed_primary(state, service);
     }
     let first = users.into_iter().min_by_key(|task| task.slot);
     first.ok_or_else(|| {
@@ -453,4 +453,31 @@ fn no_suitable_node(state: &State, volumes: &[String]) -> Refused {
     Refused(format!(
         "no node can run the services of volume {name} ({reason}): {advice}"
     ))
+}
+
+pub(super) fn confirmed_primary<'a>(
+    state: &'a State,
+    service: &Service,
+) -> Result<&'a Task, Refused> {
+    let name = &service.spec.name;
+    primary::confirmed(state, service).ok_or_else(|| {
+        Refused(format!(
+            "service {name} has no confirmed primary: try again when one is listed by `swarmlet service ps {name}`"
+        ))
+    })
+}
+
+/// Why a restore must not replace the files of a volume.
+fn hinders_files(state: &State, name: &str) -> Option<String> {
+    let members = MemberVolumes::of(state, name)?;
+    let mut others = state.volumes().filter(|volume| volume.name != name);
+    let has_peers = members.service.spec.mode.replicas() > Some(1)
+        || others.any(|volume| members.contains(&volume.name));
+    (has_peers || members.awaits_dump()).then(|| {
+        format!(
+            "volume {name} belongs to one member of service {}, and its files must match those of the others: restore a \
+             `postgres` dump; to load another dump through the primary, pass --load COMMAND",
+            members.service.spec.name
+        )
+    })
 }

@@ -10,7 +10,7 @@ use super::macros::{settings, words};
 use super::ratio::FailureRatio;
 use super::row::Docker::{Always, Filled, Given};
 use super::row::{Row, Topic};
-use crate::model::check::is_path;
+use crate::model::text::is_path;
 use crate::model::time::nanoseconds;
 
 /// Docker's default.

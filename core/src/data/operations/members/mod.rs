@@ -37,13 +37,14 @@ mod simulation;
 #[cfg(test)]
 mod tests;
 
+use super::plan::confirmed_primary;
 use super::{Plan, Refused};
 use crate::drain::ACKNOWLEDGE_WITHIN;
-use crate::model::{NodeState, Operation, OperationKind, OperationPhase, Service, Task, Timestamp};
+use crate::liveness;
+use crate::model::{NodeState, Operation, OperationKind, OperationPhase, Task, Timestamp};
 use crate::rules::members::keeps_primary;
 pub use crate::rules::members::{MemberVolumes, backup_name, backup_record};
 use crate::state::State;
-use crate::{liveness, primary};
 
 /// The primary and its volume.
 ///
@@ -55,18 +56,6 @@ pub fn primary_of<'a>(
 ) -> Result<(&'a Task, String), Refused> {
     let task = confirmed_primary(state, members.service)?;
     Ok((task, members.name(task.slot)))
-}
-
-pub(super) fn confirmed_primary<'a>(
-    state: &'a State,
-    service: &Service,
-) -> Result<&'a Task, Refused> {
-    let name = &service.spec.name;
-    primary::confirmed(state, service).ok_or_else(|| {
-        Refused(format!(
-            "service {name} has no confirmed primary: try again when one is listed by `swarmlet service ps {name}`"
-        ))
-    })
 }
 
 /// The task that makes the dump of a volume, and its name for that volume.
@@ -123,21 +112,6 @@ pub fn plan_primary_load(state: &State, members: MemberVolumes<'_>) -> Result<Pl
         volumes: vec![volume],
         source: task.node.clone(),
         target: task.node.clone(),
-    })
-}
-
-/// Why a restore must not replace the files of a volume.
-pub(super) fn hinders_files(state: &State, name: &str) -> Option<String> {
-    let members = MemberVolumes::of(state, name)?;
-    let mut others = state.volumes().filter(|volume| volume.name != name);
-    let has_peers = members.service.spec.mode.replicas() > Some(1)
-        || others.any(|volume| members.contains(&volume.name));
-    (has_peers || members.awaits_dump()).then(|| {
-        format!(
-            "volume {name} belongs to one member of service {}, and its files must match those of the others: restore a \
-             `postgres` dump; to load another dump through the primary, pass --load COMMAND",
-            members.service.spec.name
-        )
     })
 }
 

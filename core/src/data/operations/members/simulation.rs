@@ -11,6 +11,7 @@ use super::*;
 use crate::command::Command;
 use crate::model::{OperationAction as Action, OperationId};
 use crate::operations::errands;
+use crate::primary;
 use crate::primary::PrimaryRoute;
 use crate::random::Random;
 use crate::round::Heard;

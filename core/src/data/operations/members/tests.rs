@@ -11,6 +11,7 @@ use crate::model::{
 use crate::one_off::{self, NoRun, Streams};
 use crate::operations::tests::{settle, take};
 use crate::operations::{LEASE, plan_backup, plan_empty, plan_move, plan_restore};
+use crate::primary;
 use crate::primary::holds_clients;
 use crate::restore::{NextReturn, next_return, on_new_host};
 use crate::testing::{World, node, node_id, observed, service_id, spec, volume};
