@@ -6,6 +6,7 @@
 //! | A command succeeds with error output | The reply has its end as a warning. |
 //! | A dump writes neither output nor files for `stall_ms` | It fails, and its processes are ended. |
 //! | The manager is gone | The processes of a dump are ended. A load continues: half a dump is worse than a whole one. |
+//! | The operation of a load into a primary has ended | Its processes are ended, because another restore may follow. |
 
 pub(crate) mod processes;
 mod shell;
@@ -57,18 +58,20 @@ pub(super) async fn dump(
     .await
 }
 
-/// Passes a dump to a command.
+/// Passes a dump to a command, and ends the command when `aborted` is ready.
 pub(super) async fn load(
     runtime: &dyn Runtime,
     scope: &Scope,
     program: &VolumeProgram,
     dump: File,
+    aborted: impl Future<Output = ()>,
 ) -> io::Result<VolumeReply> {
     let task = &TaskId::parse(&program.task_id).map_err(io::Error::other)?;
     load_with(
         &move |command| runtime.exec(scope, task, command),
         program,
         dump,
+        aborted,
     )
     .await
 }
@@ -86,12 +89,7 @@ async fn dump_with(
             disconnected")),
     };
     if sent.is_err() {
-        // An engine cannot finish a command whose output waits for a reader.
-        let output = (&mut running.execution.output).chain(stream::pending());
-        tokio::select! {
-            () = processes::end(exec, running.shell.pid) => {}
-            _ = output.count() => {}
-        }
+        running.end(exec).await;
     }
     if sent? == 0 {
         return Err(running.said.error("wrote nothing to its standard output"));
@@ -104,6 +102,7 @@ async fn load_with(
     exec: &Exec<'_>,
     program: &VolumeProgram,
     dump: File,
+    aborted: impl Future<Output = ()>,
 ) -> io::Result<VolumeReply> {
     let with_input = ExecCommand {
         input: true,
@@ -129,6 +128,10 @@ async fn load_with(
     tokio::select! {
         () = write => {}
         () = read => {}
+        () = aborted => {
+            running.end(exec).await;
+            return Err(running.said.error("was stopped, because its restore has ended"));
+        }
     }
     running.check().await?;
     let bytes = written.ok_or_else(|| running.said.error("did not read the whole dump"))?;
@@ -175,6 +178,15 @@ impl Running {
             });
         }
         Err(said.error("did not start"))
+    }
+
+    async fn end(&mut self, exec: &Exec<'_>) {
+        // An engine cannot finish a command whose output waits for a reader.
+        let output = (&mut self.execution.output).chain(stream::pending());
+        tokio::select! {
+            () = processes::end(exec, self.shell.pid) => {}
+            _ = output.count() => {}
+        }
     }
 
     /// Sends the output until the command has succeeded, and returns its length.

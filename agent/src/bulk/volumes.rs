@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
+use std::future::pending;
 use std::io::{self, BufReader, Seek};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, PoisonError, Weak};
@@ -15,7 +16,7 @@ use swarmlet_core::model::OperationId;
 use swarmlet_core::operations::loader::scratch_prefix;
 use swarmlet_proto::bulk::Link;
 use swarmlet_proto::v1::volume_request::Kind;
-use swarmlet_proto::v1::{VolumeReply, VolumeRequest, VolumeTidy};
+use swarmlet_proto::v1::{VolumeProgram, VolumeReply, VolumeRequest, VolumeTidy};
 use tokio::sync::{Mutex, OwnedMutexGuard};
 
 use super::disk::{free_bytes, has_files_below, temporary, usage};
@@ -28,6 +29,9 @@ use crate::runtime::{Runtime, Scope};
 /// How often the engine is asked whether a volume is unused, and the pause in between. Its list of containers may lag
 /// behind the end of a task.
 const UNUSED_WAIT: (u32, Duration) = (10, Duration::from_millis(200));
+
+/// How often a load looks whether its operation has been tidied.
+const TIDY_POLL: Duration = Duration::from_millis(200);
 
 /// Lets only one connection at a time change the data of a volume: a clean-up may arrive while a copy still ends.
 #[derive(Clone, Default)]
@@ -73,7 +77,7 @@ impl Volumes {
         link: &mut Link,
     ) -> io::Result<VolumeReply> {
         let kind = request.kind.take().ok_or_else(too_old)?;
-        let _locked = match request.operation.is_empty() {
+        let locked = match request.operation.is_empty() {
             true => None,
             false => Some(self.locks.lock(&request.volume).await),
         };
@@ -114,7 +118,14 @@ impl Volumes {
             }
             Kind::Load(command) => {
                 let dump = receive(link, directory(&self.recorded(&request).await?)?).await?;
-                program::load(&*self.runtime, &self.scope, &command, dump.into()).await
+                program::load(
+                    &*self.runtime,
+                    &self.scope,
+                    &command,
+                    dump.into(),
+                    pending(),
+                )
+                .await
             }
             Kind::Receive(_) => {
                 let Staging(staged) = self.staging(&request).await?.ok_or_else(unstaged)?.1;
@@ -124,13 +135,41 @@ impl Volumes {
                     ..of_length(dump.metadata()?.len())
                 })
             }
+            Kind::LoadReceived(command) if locked.is_some() => {
+                drop(locked);
+                self.load_until_tidy(&request, &command).await
+            }
             Kind::LoadReceived(command) => {
                 let dump = self.spool.take().ok_or_else(unstaged)?;
-                program::load(&*self.runtime, &self.scope, &command, dump.into()).await
+                program::load(
+                    &*self.runtime,
+                    &self.scope,
+                    &command,
+                    dump.into(),
+                    pending(),
+                )
+                .await
             }
             Kind::Collect(_) => self.collect(&request).await,
             Kind::Observe(task) => self.observe(&request, &task).await,
         }
+    }
+
+    /// The next restore waits for the clean-up after this one. A paused or dead manager can therefore not overwrite its data.
+    async fn load_until_tidy(
+        &mut self,
+        request: &VolumeRequest,
+        command: &VolumeProgram,
+    ) -> io::Result<VolumeReply> {
+        let _loading = self.locks.lock(&staging_name(request)?).await;
+        let Staging(staged) = self.staging(request).await?.ok_or_else(unstaged)?.1;
+        let dump = self.spool.take().ok_or_else(unstaged)?;
+        let tidied = async {
+            while tokio::fs::try_exists(&staged).await.unwrap_or(true) {
+                tokio::time::sleep(TIDY_POLL).await;
+            }
+        };
+        program::load(&*self.runtime, &self.scope, command, dump.into(), tidied).await
     }
 
     async fn observe(&self, request: &VolumeRequest, task: &str) -> io::Result<VolumeReply> {
@@ -173,6 +212,7 @@ impl Volumes {
             blocking(move || staging.clear()).await?;
             self.remove(&volume).await?;
         }
+        let _load_has_ended = self.locks.lock(&staging_name(request)?).await;
         let prefix = self.scratch_prefix(request)?;
         for volume in self
             .runtime

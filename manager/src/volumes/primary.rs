@@ -23,7 +23,7 @@ use swarmlet_proto::v1::volume_request::Kind;
 use super::backup::{DUMP, DumpSource, LOAD};
 use super::driver::{Driven, new_operation};
 use super::loading::{failed_objects, pair_variables};
-use super::node::{NOTHING, NodeLink, any_copy, program, staged};
+use super::node::{NOTHING, NodeLink, program, staged};
 use super::opened::Opened;
 use super::restore::LONGEST_LOAD;
 use super::{
@@ -221,7 +221,10 @@ impl Volumes {
                 driven.operation.step(Action::Install),
             ))
             .await?;
-            let loaded = node.ask(any_copy("", Kind::LoadReceived(load))).await?;
+            let name = driven.operation.volumes.concat();
+            let loaded = node
+                .ask(staged(&driven.operation, &name, Kind::LoadReceived(load)))
+                .await?;
             driven.take(Action::Succeed, Phase::Succeeded).await?;
             Ok(loaded)
         };

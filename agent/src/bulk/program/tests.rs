@@ -147,7 +147,7 @@ async fn failures_and_error_output_of_a_load_are_seen() {
         ),
     ] {
         let dump = File::open(&file).await.unwrap();
-        let reply = load_with(&local, &program(command, 0), dump).await;
+        let reply = load_with(&local, &program(command, 0), dump, std::future::pending()).await;
         assert_eq!(
             reply.map_or_else(|it| it.to_string(), |it| it.warnings.concat()),
             expected
@@ -222,6 +222,25 @@ async fn slow_a_dump_ends_with_its_receiver() {
             .unwrap_err()
             .to_string()
             .contains("receiver of the dump disconnected")
+    );
+    check_ended(&file).await;
+}
+
+#[tokio::test]
+async fn slow_an_aborted_load_ends_with_all_its_processes() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let dump = tempfile::tempfile().unwrap().into();
+    let has_started = async {
+        while std::fs::read_to_string(&file).unwrap().lines().count() < 3 {
+            sleep(Duration::from_millis(20)).await;
+        }
+    };
+    let reply = load_with(&local, &program(&stubborn(&file), 0), dump, has_started).await;
+    assert!(
+        reply
+            .unwrap_err()
+            .to_string()
+            .contains("its restore has ended")
     );
     check_ended(&file).await;
 }

@@ -19,7 +19,7 @@ check_replaceable() {
     [ -z "$obstacle" ] || fail "the present databases cannot be dropped: first $obstacle"
 }
 
-# A load continues after its manager has died. It loses its session here, and opens no further one.
+# A load continues after the daemon of its node has died. It loses its session here, and opens no further one.
 end_earlier_load() {
     case ${PGHOST:-} in /*) turn=$PGHOST/swarmlet-load ;; *) turn=/tmp/swarmlet-load ;; esac
     echo $$ >"$turn"

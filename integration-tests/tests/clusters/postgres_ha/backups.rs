@@ -71,7 +71,7 @@ fn fail_over_during_a_load(database: &Database) -> Result<()> {
     ] {
         ensure!(said(database, &format!("! swarmlet {command}"))?.contains("partly loaded"));
     }
-    // The load of a dead driver continues, until the next one ends it.
+    // The statement of a dead driver continues in the server, until the next load ends it.
     interrupted_restore(database, |_| {
         let host = &database.cluster.hosts[0];
         host.signal(host.daemon()?, Signal::KILL)?;

@@ -28,7 +28,7 @@
 //! |---|---|---|
 //! | the client ends | aborted; clients continue | the load continues |
 //! | a command fails, the primary changes, or its daemon dies | aborted; clients continue | aborted; clients wait for the next restore |
-//! | the driver dies | aborted after the lease | the same; the next load first ends the one that may still run |
+//! | the driver dies or pauses | aborted after the lease | the same; from the clean-up on, the node runs no load for it |
 //! | the leader changes | no effect | no effect |
 //! | a host answers, but its daemon does not | refused, because its balancer would not hold clients | no effect |
 
