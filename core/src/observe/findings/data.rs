@@ -95,10 +95,9 @@ pub(super) fn unchecked_dumps(service: &crate::model::Service) -> impl Iterator<
 
 /// Clients wait for a restore that is not running. A restored cluster reports its own failures.
 fn incomplete(members: MemberVolumes<'_>, now: Timestamp) -> Option<Finding> {
-    const KIND: &str = "restore-incomplete";
     let (text, name) = (incomplete_data(members)?, &members.service.spec.name);
     if members.operations().any(Operation::is_active) {
-        return Some(Finding::unclear(KIND, name));
+        return Some(Finding::unclear(super::RESTORE_INCOMPLETE, name));
     }
     if members.awaits_dump() {
         let advice = format!(
@@ -109,7 +108,7 @@ fn incomplete(members: MemberVolumes<'_>, now: Timestamp) -> Option<Finding> {
     Some(
         Problem
             .of(BACKUPS, text, &restore_advice(members))
-            .posted(KIND, name, Some(now))
+            .posted(super::RESTORE_INCOMPLETE, name, Some(now))
             .outage(),
     )
 }

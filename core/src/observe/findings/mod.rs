@@ -34,6 +34,7 @@ pub(super) const NODE_PROBLEM: &str = "node-problem";
 const DOWN: &str = "service-down";
 const FAILING: &str = "service-failing";
 const NO_PRIMARY: &str = "no-primary";
+const RESTORE_INCOMPLETE: &str = "restore-incomplete";
 const CERTIFICATE: &str = "certificate-failed";
 
 /// The subject of [`of_full_disks`]. That of a single disk has a host and a path.
@@ -108,7 +109,7 @@ pub fn all(state: &State, now: Timestamp) -> Vec<Finding> {
 /// Whether a notification of this kind is about an outage.
 #[must_use]
 pub fn is_outage_kind(kind: &str) -> bool {
-    [DOWN, FAILING, NO_PRIMARY].contains(&kind)
+    [DOWN, FAILING, NO_PRIMARY, RESTORE_INCOMPLETE].contains(&kind)
 }
 
 impl FindingLevel {
