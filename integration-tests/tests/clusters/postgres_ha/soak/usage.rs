@@ -7,6 +7,9 @@ use swarmlet_integration_tests::{Host, Pid, resident_bytes};
 
 use crate::postgres_ha::database::Database;
 
+/// The relay closes a link that has been idle for ten minutes. One that stays longer counts as a leak.
+const LINK_IDLE_LIMIT_MS: u64 = 660_000;
+
 pub(super) struct Usage {
     processes: [Pid; 2],
     gauges: Vec<Gauge>,
@@ -29,6 +32,7 @@ impl Usage {
         for host in hosts.iter() {
             volumes = volumes.max(mebibytes(host, &engine(host).join("volumes"))?);
         }
+        let links = recent_links(host)?;
         let gauges = [
             // The manager's caches and histories fill up, and it may become the leader.
             (
@@ -43,8 +47,12 @@ impl Usage {
             ),
             // Fewer than one for each failover of an hour.
             ("descriptors of the daemon", descriptors(daemon)?, 29),
-            // About 20 more once the primary has been on each host.
-            ("descriptors of the balancer", descriptors(balancer)?, 49),
+            ("links of the balancer to other nodes", links, 256),
+            (
+                "other descriptors of the balancer",
+                descriptors(balancer)?.saturating_sub(links),
+                29,
+            ),
             (
                 "data directory, MiB",
                 mebibytes(host, &host.data_directory())?,
@@ -101,6 +109,26 @@ pub(super) fn rows(samples: &[Usage]) -> impl Iterator<Item = (&'static str, Str
 
 fn descriptors(process: Pid) -> Result<u64> {
     Ok(fs::read_dir(format!("/proc/{}/fd", process.as_raw_nonzero()))?.count() as u64)
+}
+
+/// The clients that have waited for a primary connect at once, and each leaves a link in the relay's pool.
+fn recent_links(host: &Host) -> Result<u64> {
+    let words = [
+        "-HOnti",
+        "state",
+        "established",
+        "sport = 2374 or dport = 2374",
+    ];
+    let links = host.run("ss", &words)?.success()?;
+    // `ss` leaves out a time of zero.
+    let idle_ms = |link: &str| {
+        link.split(' ')
+            .find_map(|word| word.strip_prefix("lastsnd:")?.parse::<u64>().ok())
+    };
+    let recent = links
+        .lines()
+        .filter(|link| idle_ms(link).unwrap_or(0) < LINK_IDLE_LIMIT_MS);
+    Ok(recent.count() as u64)
 }
 
 fn mebibytes(host: &Host, path: &Path) -> Result<u64> {
