@@ -253,6 +253,7 @@ mod tests {
             data_since: None,
             outdated_until: None,
             incomplete: None,
+            is_partial_copy: false,
             last_backup: None,
             identity: None,
         }

@@ -50,6 +50,7 @@ fn volumes(state: &State, index: Version, at: Timestamp) -> Vec<Volume> {
             data_since: None,
             outdated_until: None,
             incomplete: None,
+            is_partial_copy: false,
             last_backup: None,
             identity: None,
         })

@@ -95,7 +95,8 @@ pub(super) fn note_restore(state: &mut State, change: Change, name: &String) -> 
         MemberVolumes::emptied_with(state, name).filter(|_| is_returning(state, name))
     else {
         if let Some(volume) = state.volumes.get_mut(name) {
-            Arc::make_mut(volume).incomplete = None;
+            let volume = Arc::make_mut(volume);
+            (volume.incomplete, volume.is_partial_copy) = (None, false);
         }
         return Vec::new();
     };

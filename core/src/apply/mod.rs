@@ -213,7 +213,7 @@ fn one(state: &mut State, change: Change, command: &Command) -> Outcome {
         Command::EndRebalance { id } => rebalance::end(state, change, id),
         Command::RemoveService { id } => service::remove(state, change, id),
         Command::RemoveAndRetainService { id } => service::remove_and_retain(state, change, id),
-        Command::DeleteService { id } => service::delete(state, id),
+        Command::DeleteService { id } => service::delete(state, change, id),
 
         Command::StageChange {
             id,

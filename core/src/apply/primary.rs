@@ -1,5 +1,7 @@
 //! The record of the roles in a service.
 
+use std::sync::Arc;
+
 use super::{Change, Outcome, Rejection, volume};
 use crate::changed::Changed;
 use crate::model::{PrimaryNote, PrimaryStatus, ServiceId};
@@ -18,11 +20,19 @@ pub(super) fn note(state: &mut State, change: Change, note: &PrimaryNote) -> Out
     if service.primary.version != note.status.version || !are_lost {
         return Err(Rejection::OutOfSequence);
     }
+    let has_check = service.spec.has_primary();
+    let handed_over = if has_check {
+        &note.status
+    } else {
+        &service.primary
+    };
+    let handed_over = handed_over.empty_volumes.clone();
     service.primary = PrimaryStatus {
         version: change.index,
         ..note.status.clone()
     };
     let mut changed = vec![Changed::Service(note.service.clone())];
+    changed.extend(mark_partial(state, change, &handed_over, !has_check));
     for name in &note.lost_volumes {
         // A removed node has no task that uses the volume, so this is not refused.
         changed.extend(volume::remove(state, name).unwrap_or_default());
@@ -42,5 +52,29 @@ pub(super) fn trust_volume(state: &mut State, change: Change, name: &String) -> 
             service.primary.version = change.index;
         }
     }
-    ids.into_iter().map(Changed::Service).collect()
+    let mut changed = mark_partial(state, change, std::slice::from_ref(name), false);
+    changed.extend(ids.into_iter().map(Changed::Service));
+    changed
+}
+
+/// Sets or clears the mark that outlasts a service.
+pub(super) fn mark_partial(
+    state: &mut State,
+    change: Change,
+    names: &[String],
+    is_partial: bool,
+) -> Vec<Changed> {
+    let mut changed = Vec::new();
+    for name in names {
+        if let Some(volume) = state
+            .volumes
+            .get_mut(name)
+            .filter(|volume| volume.is_partial_copy != is_partial)
+        {
+            let volume = Arc::make_mut(volume);
+            (volume.is_partial_copy, volume.version) = (is_partial, change.index);
+            changed.push(Changed::Volume(name.clone()));
+        }
+    }
+    changed
 }

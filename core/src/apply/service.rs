@@ -123,15 +123,18 @@ pub(super) fn remove_and_retain(state: &mut State, change: Change, id: &ServiceI
     remove(state, change, id)
 }
 
-pub(super) fn delete(state: &mut State, id: &ServiceId) -> Outcome {
+pub(super) fn delete(state: &mut State, change: Change, id: &ServiceId) -> Outcome {
     let service = state
         .service(id)
         .ok_or_else(|| Rejection::ServiceNotFound(id.clone()))?;
     if !service.removing || state.tasks_of(id).next().is_some() {
         return Err(Rejection::ServiceInUse(id.clone()));
     }
+    let empty_volumes = service.primary.empty_volumes.clone();
+    let mut changed = super::primary::mark_partial(state, change, &empty_volumes, true);
     state.services.remove(id);
-    Ok(vec![Changed::Service(id.clone())])
+    changed.push(Changed::Service(id.clone()));
+    Ok(changed)
 }
 
 /// Keeps the version of the service. Docker's clients read it before an update, and fail if it has changed.

@@ -34,6 +34,7 @@ pub(super) fn settle(state: &mut State, change: Change, task: &Task) -> Vec<Chan
             data_since: None,
             outdated_until: None,
             incomplete: None,
+            is_partial_copy: false,
             last_backup: None,
             identity: state
                 .reported_volume(&node.id, name)
@@ -86,6 +87,7 @@ pub(super) fn give(
             .and_then(|volume| stamps::outdated_until(state, volume, node)),
         last_backup: continued.and_then(|volume| volume.last_backup.clone()),
         incomplete: before.and_then(|volume| volume.incomplete.clone()),
+        is_partial_copy: before.is_some_and(|volume| volume.is_partial_copy),
     };
     state.volumes.insert(name.to_owned(), Arc::new(volume));
     let mut changed = vec![Changed::Volume(name.to_owned())];

@@ -72,6 +72,7 @@ fn data(version: Version, node: NodeId) -> Volume {
         data_since: None,
         outdated_until: None,
         incomplete: None,
+        is_partial_copy: false,
         last_backup: None,
         identity: None,
     }

@@ -55,6 +55,10 @@ pub struct Volume {
     /// Present while the clients of a service with a primary wait for a restore.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub incomplete: Option<IncompleteData>,
+    /// Whether it was among the [empty volumes](super::PrimaryStatus::empty_volumes) of a service that has since been
+    /// removed, or has lost its primary check. The next service with such a check takes the mark over.
+    #[serde(rename = "PartialCopy", skip_serializing_if = "std::ops::Not::not")]
+    pub is_partial_copy: bool,
 }
 
 /// Says that the members of a service have only a part of their data, or none.

@@ -9,7 +9,7 @@ use super::field::{nested, record};
 use crate::v1;
 
 record!(Volume {
-    name, version, hostname, is_per_node, identity, last_backup, incomplete;
+    name, version, hostname, is_per_node, identity, last_backup, incomplete, is_partial_copy;
     created_at = created_at_ms, node = node_id, data_since = data_since_ms, outdated_until = outdated_until_ms
 });
 record!(IncompleteData { is_partly_loaded, safety_dump; since = since_ms });

@@ -3683,6 +3683,8 @@ pub struct Volume {
     pub outdated_until_ms: ::core::option::Option<u64>,
     #[prost(message, optional, tag = "620")]
     pub incomplete: ::core::option::Option<IncompleteData>,
+    #[prost(bool, tag = "621")]
+    pub is_partial_copy: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct IncompleteData {

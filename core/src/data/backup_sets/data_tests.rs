@@ -67,6 +67,7 @@ fn history(text: &str, present: Option<u64>) -> History {
         data_since: None,
         outdated_until: None,
         incomplete: None,
+        is_partial_copy: false,
         last_backup: None,
     });
     History::new(&listed(text), cluster().as_str(), "my.db", record.as_ref())

@@ -53,10 +53,22 @@ pub(super) fn advance(state: &State, service: &Service, now: Timestamp, note: &m
     status.empty_volumes.dedup();
 }
 
+/// The volumes of a task that an earlier service has left before their member was a healthy standby.
+pub(super) fn partial_copies(state: &State, task: &Task) -> impl Iterator<Item = String> {
+    let volumes = task.volumes().into_iter();
+    volumes.filter(|name| {
+        state
+            .volume(name)
+            .is_some_and(|volume| volume.is_partial_copy)
+    })
+}
+
 /// Why a member must not get a node now.
 pub(crate) fn reason_not_to_place(state: &State, task: &Task, now: Timestamp) -> Option<String> {
     let service = state.service(&task.service)?;
-    let is_empty = service.primary.is_copying(task) || starts_empty(state, service, task);
+    let is_empty = service.primary.is_copying(task)
+        || starts_empty(state, service, task)
+        || (service.spec.has_primary() && partial_copies(state, task).next().is_some());
     if !is_empty || has_source(state, service, now) {
         return None;
     }

@@ -177,6 +177,11 @@ fn next_note(state: &State, service: &Service, now: Timestamp) -> PrimaryNote {
 
 fn next_status(state: &State, service: &Service, now: Timestamp) -> PrimaryStatus {
     let mut status = service.primary.clone();
+    for task in state.tasks_of(&service.id).filter(|task| task.is_member()) {
+        status
+            .empty_volumes
+            .extend(empty_volumes::partial_copies(state, task));
+    }
     status.switchover = switchover(state, service, now);
     status.awaits_restore = holds_clients(state, service) && !is_restoring(state, service);
     let eligible: Vec<&Task> = claimants(state, service)

@@ -413,6 +413,40 @@ fn an_empty_member_gets_no_traffic_if_the_primary_is_lost_during_its_copy() {
 }
 
 #[test]
+fn a_partial_copy_stays_known_without_its_service_or_its_check() {
+    for removes_service in [true, false] {
+        let mut cluster = Cluster::new();
+        cluster.remove_host(3);
+        cluster.claim(1, Fails);
+        cluster.run(3);
+        cluster.claim(3, Passes);
+        let db = cluster.service().spec.clone();
+        if removes_service {
+            cluster.0.ok(Command::RemoveService { id: service_id(1) });
+            cluster.run(60);
+            cluster.0.create(1, db);
+        } else {
+            cluster.0.update(1, |spec| {
+                (spec.primary.http, spec.primary.port) = (None, None)
+            });
+            cluster.run(3);
+            cluster.0.update(1, |spec| spec.primary = db.primary);
+        }
+        cluster.run(5);
+        assert_eq!(cluster.service().primary.empty_volumes, ["db-3"]);
+        assert_eq!(cluster.member(3).node.is_none(), removes_service);
+        assert_eq!(cluster.traffic(), "");
+
+        cluster.claim(2, Passes);
+        cluster.run(3);
+        cluster.claim(3, Fails);
+        cluster.claim(2, Fails);
+        cluster.claim(3, Passes);
+        assert_eq!(cluster.traffic(), "db.3 Ready");
+    }
+}
+
+#[test]
 fn a_service_whose_volumes_were_all_given_up_starts_again() {
     let mut cluster = Cluster::new();
     (1..=3).for_each(|slot| cluster.remove_host(slot));
