@@ -3,7 +3,7 @@
 use std::thread;
 
 use anyhow::{Context, Result, ensure};
-use swarmlet_integration_tests::{Signal, alone, wait_until};
+use swarmlet_integration_tests::{Signal, alone, swarmlet_binary, wait_until};
 
 use super::database::{Database, Member, RECOVERY_LIMIT};
 
@@ -24,6 +24,7 @@ fn a_database_moves_in_and_survives_a_failed_restore_and_a_lost_cluster() {
     let _alone = alone().unwrap();
     let database = Database::start(3).unwrap();
     move_in(&database).unwrap();
+    pause_the_driver_of_a_load(&database).unwrap();
     fail_over_during_a_load(&database).unwrap();
     lose_the_cluster(&database).unwrap();
 }
@@ -48,6 +49,47 @@ fn move_in(database: &Database) -> Result<()> {
     database.wait_until_healthy()
 }
 
+fn pause_the_driver_of_a_load(database: &Database) -> Result<()> {
+    let (primary, driver) = (database.primary()?, database.with_role("standby")?.host);
+    let backup = database.project().join("single.backup");
+    let (backup, daemon) = (backup.to_string_lossy(), driver.daemon()?);
+    let load = "--load=cat >/dev/null; sleep 777";
+    let words = [
+        "volume",
+        "restore",
+        "--yes",
+        "--no-safety-dump",
+        load,
+        "shop_db-1",
+        &backup,
+    ];
+    let wait_for = |what, is_running: bool| {
+        wait_until(RECOVERY_LIMIT, what, || {
+            let processes = primary.exec(&["busybox", "ps"])?;
+            Ok((processes.contains("sleep 777") == is_running).then_some(()))
+        })
+    };
+    thread::scope(|scope| {
+        let restore = scope.spawn(|| driver.run_within(RECOVERY_LIMIT, swarmlet_binary()?, &words));
+        wait_for("the load", true)?;
+        driver.signal(daemon, Signal::STOP)?;
+        let ended = wait_for("the end of the load", false);
+        driver.signal(daemon, Signal::CONT)?;
+        ensure!(restore.join().unwrap()?.success().is_err());
+        ended
+    })?;
+    database.cluster.all_ready()?;
+    database.wait_for_standbys()?;
+    ensure!(orders(database).is_err(), "a client sees a partial load");
+    said(
+        database,
+        "swarmlet volume restore --yes shop_db-1 single.backup",
+    )?;
+    ensure!(orders(database)? == "1000");
+    ensure!(database.type_in("ls shop_db-1-before-* | wc -l")? == "1");
+    database.wait_until_healthy()
+}
+
 fn fail_over_during_a_load(database: &Database) -> Result<()> {
     // A load refreshes this view after the rows, and then sleeps.
     database.query(
@@ -63,7 +105,7 @@ fn fail_over_during_a_load(database: &Database) -> Result<()> {
         old.host.docker(&["stop", &old.container()?])?.success()?;
         database.wait_for_successor(old).map(drop)
     })?;
-    database.wait_until_healthy()?;
+    database.wait_for_standbys()?;
     ensure!(orders(database).is_err(), "a client sees a partial load");
     for command in [
         "doctor",
@@ -80,7 +122,7 @@ fn fail_over_during_a_load(database: &Database) -> Result<()> {
             Ok((listed.matches("incomplete").count() == 3).then_some(()))
         })
     })?;
-    database.wait_until_healthy()?;
+    database.wait_for_standbys()?;
     let mut commands = first.split(['\n', '`']).map(str::trim);
     let way_back = commands.find(|command| command.starts_with("swarmlet volume restore"));
     said(

@@ -119,6 +119,10 @@ impl Database {
         for service in json_lines(&services)? {
             ensure!(service["State"] == "running", "{service}");
         }
+        self.check_standbys()
+    }
+
+    fn check_standbys(&self) -> Result<()> {
         let standbys = self.query(
             "SELECT sync_state FROM pg_stat_replication \
              WHERE state = 'streaming' AND application_name LIKE 'db_' ORDER BY 1",
@@ -139,6 +143,14 @@ impl Database {
     pub(crate) fn wait_until_healthy(&self) -> Result<()> {
         wait_until(RECOVERY_LIMIT, "three healthy members", || {
             self.check_health().map(Some)
+        })
+    }
+
+    /// After a failed restore, the members are healthy but the service is not.
+    pub(crate) fn wait_for_standbys(&self) -> Result<()> {
+        wait_until(RECOVERY_LIMIT, "two standbys", || {
+            ensure!(self.members()?.len() == 3, "a member is missing");
+            self.check_standbys().map(Some)
         })
     }
 
