@@ -2,6 +2,7 @@
 //! design.
 
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 
 use crate::model::{
     BackupMethod, Dump, IncompleteData, Node, NoticeKind, Operation, OperationPhase, Service, Task,
@@ -89,10 +90,11 @@ impl<'a> MemberVolumes<'a> {
             .mode
             .replicas()
             .filter(|&replicas| replicas > 0);
-        let is_in_use = move |slot| last.is_none_or(|last| slot <= last);
+        let slots = member_slots(self.state, self.service);
+        let is_in_use = move |slot| last.is_none_or(|last| slot <= last) || slots.contains(&slot);
         self.state
             .volumes()
-            .filter(move |volume| self.slot(&volume.name).is_some_and(is_in_use))
+            .filter(move |volume| self.slot(&volume.name).is_some_and(&is_in_use))
     }
 
     /// The record that names their data and their last backup. The records agree after each backup and each restore.
@@ -148,6 +150,19 @@ impl<'a> MemberVolumes<'a> {
         let operations = self.state.operations();
         operations.filter(move |operation| operation.volumes.iter().any(|name| self.contains(name)))
     }
+}
+
+/// The slots that have a member, or lack one. Scaling down keeps the primary, so the numbers may have gaps.
+pub(crate) fn member_slots(state: &State, service: &Service) -> BTreeSet<u32> {
+    let members = state.tasks_of(&service.id).filter(|task| task.is_member());
+    let mut slots: BTreeSet<u32> = members.map(|task| task.slot).collect();
+    let replicas = service.spec.mode.replicas().unwrap_or_default();
+    for slot in [service.primary.slot].into_iter().chain(1..=replicas) {
+        if slot > 0 && slots.len() < replicas as usize {
+            slots.insert(slot);
+        }
+    }
+    slots
 }
 
 fn precedence(volume: &Volume) -> impl Ord + use<> {
@@ -211,7 +226,7 @@ pub(crate) fn hinders_stop(state: &State, volumes: &[String]) -> Option<String> 
         let is_available = |task: &Task| {
             task.is_healthy() && state.hold_of(task).is_none() && !service.primary.is_copying(task)
         };
-        let mut others = (1..=service.spec.mode.replicas()?).filter(|&slot| slot != stopped.slot);
+        let mut others = member_slots(state, service).into_iter().filter(|&slot| slot != stopped.slot);
         let slot = others.find(|&slot| !running().any(|task| task.slot == slot && is_available(task)))?;
         Some(format!(
             "this would stop {} while {name}.{slot} is not healthy: try again when all members are healthy in \

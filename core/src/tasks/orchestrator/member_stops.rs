@@ -17,6 +17,7 @@ use crate::primary::{
     REPORTS_ARRIVE, TAKEOVER_TIMEOUT, confirmed, has_fresh_reports, is_loading, node_of, serving,
     switchover,
 };
+use crate::rules::members::member_slots;
 use crate::scheduler::{Displacement, displacement, engine_answers, is_displaced, wanted};
 use crate::state::State;
 
@@ -90,7 +91,15 @@ pub(crate) fn stop_obstacle(
         }
         _ => unfit().next(),
     };
-    obstacle.map(|other| StopObstacle::Unhealthy(other.name()))
+    let missing = || {
+        let mut wanted = member_slots(state, service).into_iter();
+        let slot = wanted.find(|slot| !is_repair && *slot != task.slot && !slots.contains(slot))?;
+        Some(format!("{}.{slot}", service.spec.name))
+    };
+    obstacle
+        .map(Task::name)
+        .or_else(missing)
+        .map(StopObstacle::Unhealthy)
 }
 
 /// Whether a member that must leave its node may stop now.

@@ -1,6 +1,10 @@
 use super::*;
 use crate::model::PrimaryClaim::{Fails, Passes, Unanswered};
-use crate::model::{Condition, ContainerStatus, Dependency, Mount, Notifier, TaskState};
+use crate::model::{
+    Condition, ContainerStatus, Dependency, Mount, Notifier, RestartCondition, ServiceMode,
+    TaskState,
+};
+use crate::rules::members::{backup_record, hinders_stop};
 use crate::testing::{World, ingress, node_id, observed, service_id, spec, volume};
 use crate::verdict::{self, Aim, Goal, Verdict};
 use crate::{endpoints, exec, findings, notifications, plan};
@@ -369,6 +373,48 @@ fn a_service_that_is_created_again_starts_no_empty_member_without_a_primary() {
     assert_eq!(cluster.member(1).node, None);
     cluster.claim(2, Passes);
     assert!(cluster.member(1).node.is_some());
+}
+
+#[test]
+fn a_slot_without_a_task_counts_as_an_unhealthy_member() {
+    let mut cluster = Cluster::new();
+    let standby = cluster.member(2).id;
+    cluster.0.update(1, |spec| {
+        spec.mode = ServiceMode::Replicated { replicas: 4 };
+        spec.task.restart.condition = Some(RestartCondition::None);
+        spec.task.force_update += 1;
+    });
+    cluster.0.settle();
+    assert!(cluster.0.state.task(&standby).unwrap().is_member());
+    assert_eq!(cluster.run(50), [2, 3, 1]);
+    cluster.claim(2, Passes);
+    cluster.run(40);
+
+    cluster.0.report(&cluster.member(4).id, TaskState::Failed);
+    cluster.run(5);
+    let host = cluster.host(3);
+    cluster.0.availability(host, Availability::Drain);
+    assert!(cluster.run(10).is_empty());
+    cluster.0.availability(host, Availability::Active);
+    cluster.update();
+    assert_eq!(cluster.run(50), [1, 3, 2]);
+}
+
+#[test]
+fn a_primary_in_a_slot_beyond_the_replicas_can_be_moved_and_backed_up() {
+    let mut cluster = Cluster::new();
+    cluster.claim(1, Fails);
+    cluster.claim(3, Passes);
+    cluster.0.update(1, |spec| {
+        spec.mode = ServiceMode::Replicated { replicas: 1 }
+    });
+    cluster.run(10);
+    cluster.0.ok(Command::RemoveVolume {
+        name: "db-1".to_owned(),
+    });
+    let state = &cluster.0.state;
+    assert_eq!(hinders_stop(state, &["db-3".to_owned()]), None);
+    assert_eq!(backup_record(state, "db-1").unwrap().name, "db-3");
 }
 
 #[test]
