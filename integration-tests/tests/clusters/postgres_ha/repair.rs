@@ -132,7 +132,18 @@ fn empty_etcd_and_the_first_member(database: &Database, _: &Clients) -> Result<(
     first.host.run("sh", &["-c", empty])?.success()?;
     database.type_in("swarmlet exec etcd etcdctl del --prefix /service/")?;
 
-    database.type_in("swarmlet service scale --detach db=1")?;
+    // Only the empty member starts, because the hosts of the others are paused.
+    let set_other_hosts = |availability: &str| {
+        let mut others = members.iter().filter(|member| member.name != "db1");
+        others.try_for_each(|member| {
+            let line = format!("swarmlet node update --availability {availability}");
+            database
+                .type_in(&format!("{line} {}", member.host.name()))
+                .map(drop)
+        })
+    };
+    set_other_hosts("pause")?;
+    database.type_in("swarmlet service scale --detach db=3")?;
     let first = wait_until(LATER, "the empty member", || {
         let first = current(database, first)?;
         Ok(first.logs()?.contains("is empty").then_some(first))
@@ -144,7 +155,7 @@ fn empty_etcd_and_the_first_member(database: &Database, _: &Clients) -> Result<(
         "{}",
         first.logs()?
     );
-    database.type_in("swarmlet service scale db=3").map(drop)
+    set_other_hosts("active")
 }
 
 fn give_the_lock_to_a_lagging_standby(database: &Database, clients: &Clients) -> Result<()> {
