@@ -18,7 +18,7 @@ pub(super) struct Usage {
 struct Gauge {
     name: &'static str,
     value: u64,
-    /// The allowed growth since the start, however long the run is.
+    /// The allowed growth since the start.
     allowance: u64,
 }
 
@@ -33,6 +33,9 @@ impl Usage {
             volumes = volumes.max(mebibytes(host, &engine(host).join("volumes"))?);
         }
         let links = recent_links(host)?;
+        let timeline: u64 = database
+            .query("SELECT timeline_id FROM pg_control_checkpoint()")?
+            .parse()?;
         let gauges = [
             // The manager's caches and histories fill up, and it may become the leader.
             (
@@ -63,8 +66,12 @@ impl Usage {
                 mebibytes(host, &engine(host))?,
                 64,
             ),
-            // PostgreSQL keeps up to 1.25 GiB of WAL, and etcd 0.4 GiB.
-            ("volumes of the fullest host, MiB", volumes, 2048),
+            // PostgreSQL keeps up to 1.25 GiB of WAL, and a file for each recent promotion. etcd keeps 0.4 GiB.
+            (
+                "volumes of the fullest host, MiB",
+                volumes,
+                1700 + 16 * timeline,
+            ),
         ];
         let gauges = gauges.map(|(name, value, allowance)| Gauge {
             name,
@@ -86,7 +93,7 @@ pub(super) fn check(samples: &[Usage]) -> Result<()> {
         "the daemon or the balancer of the first host has restarted"
     );
     for (first, last) in first.gauges.iter().zip(&last.gauges) {
-        let (name, limit) = (first.name, first.value + first.allowance);
+        let (name, limit) = (first.name, first.value + last.allowance);
         ensure!(
             last.value <= limit,
             "{name}: {} is over {limit}",
