@@ -57,6 +57,11 @@ fn replace_the_primarys_host(database: &Database, _: &Clients) -> Result<()> {
 
 fn lose_the_primary_during_a_copy(database: &Database, clients: &Clients) -> Result<()> {
     let hosts = &database.cluster.hosts;
+    // After a failover, the other standby may need pg_rewind, which would outlast the copy.
+    if database.primary()?.host.name() == hosts[3].name() {
+        database.type_in(&guide("Switch over"))?;
+        database.wait_until_healthy()?;
+    }
     database.query(
         "CREATE TABLE ballast AS SELECT repeat('x', 1000) FROM generate_series(1, 100000)",
     )?;
