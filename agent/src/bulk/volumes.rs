@@ -118,14 +118,7 @@ impl Volumes {
             }
             Kind::Load(command) => {
                 let dump = receive(link, directory(&self.recorded(&request).await?)?).await?;
-                program::load(
-                    &*self.runtime,
-                    &self.scope,
-                    &command,
-                    dump.into(),
-                    pending(),
-                )
-                .await
+                self.load(&command, dump).await
             }
             Kind::Receive(_) => {
                 let Staging(staged) = self.staging(&request).await?.ok_or_else(unstaged)?.1;
@@ -141,18 +134,15 @@ impl Volumes {
             }
             Kind::LoadReceived(command) => {
                 let dump = self.spool.take().ok_or_else(unstaged)?;
-                program::load(
-                    &*self.runtime,
-                    &self.scope,
-                    &command,
-                    dump.into(),
-                    pending(),
-                )
-                .await
+                self.load(&command, dump).await
             }
             Kind::Collect(_) => self.collect(&request).await,
             Kind::Observe(task) => self.observe(&request, &task).await,
         }
+    }
+
+    async fn load(&self, command: &VolumeProgram, dump: File) -> io::Result<VolumeReply> {
+        program::load(&*self.runtime, &self.scope, command, dump.into(), pending()).await
     }
 
     /// The next restore waits for the clean-up after this one. A paused or dead manager can therefore not overwrite its data.
