@@ -9,7 +9,8 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use swarmlet_core::model::{
-    ClusterSpec, Deployment, FileKind, Network, Node, NodeId, Service, StoredFile, Task, Volume,
+    ClusterSpec, Deployment, FileKind, Network, Node, NodeId, Operation, Service, StoredFile, Task,
+    Volume,
 };
 use swarmlet_proto::ANSWER_LIMIT_BYTES;
 use swarmlet_proto::convert::SharedSpecs;
@@ -382,6 +383,22 @@ impl Client {
             Ok((read(deployment)?, view.fields))
         });
         views.collect()
+    }
+
+    /// The backups, restores and moves that are in progress.
+    pub(crate) async fn operations(&self) -> Result<Vec<Operation>, ClientError> {
+        let request = v1::ListVolumesRequest { name: None };
+        match call(self.control().list_volumes(request)).await {
+            Ok(answer) => answer
+                .operations
+                .into_iter()
+                .chain(answer.loads)
+                .map(read)
+                .collect(),
+            // Earlier versions do not list volumes, or only while there is a leader.
+            Err(ClientError::Unsupported(_) | ClientError::Unavailable(_)) => Ok(Vec::new()),
+            Err(error) => Err(error),
+        }
     }
 
     /// The tasks of a service and of a node; an empty text selects all.

@@ -180,7 +180,7 @@ fn printed() -> Vec<(&'static str, String)> {
         ("service inspect engine", inspected("engine")),
         (
             "service ls --format json",
-            rows(&output::service_rows(&services, &[], &[], NOW)),
+            rows(&output::service_rows(&services, &[], &[], &[], NOW)),
         ),
         ("service ps --format json plain", rows(&tasks)),
         (

@@ -92,9 +92,11 @@ pub(super) async fn ls(args: &ServiceLsArgs, stack: Option<&str>, client: &Clien
             _ => service.spec.mode.kind().to_string() == value,
         })
     });
+    let (nodes, operations) = tokio::try_join!(client.nodes_by_id(), client.operations())?;
+    // The tasks come last, so that none of them still waits for an operation that has ended.
     let tasks = client.tasks("", "").await?;
-    let nodes: Vec<_> = client.nodes_by_id().await?.into_values().collect();
-    let rows = service_rows(&services, &tasks, &nodes, now());
+    let nodes = Vec::from_iter(nodes.into_values());
+    let rows = service_rows(&services, &tasks, &nodes, &operations, now());
     let style = Style::of(&args.printed);
     print(&service_list(&rows, style)?)?;
     if style == Style::Table {

@@ -177,7 +177,7 @@ mod tests {
     #[test]
     fn a_list_has_the_columns_of_jobs_only_with_a_job() {
         let table = |services: &[Service]| {
-            let rows = service_rows(services, &[], &[], MIDNIGHT);
+            let rows = service_rows(services, &[], &[], &[], MIDNIGHT);
             assert_eq!(rows.iter().flat_map(|row| row.notes()).count(), 0);
             let text = service_list(&rows, Style::Table).unwrap();
             text.split_whitespace().collect::<Vec<_>>().join(" ")

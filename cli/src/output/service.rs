@@ -6,7 +6,7 @@ use serde::Serialize;
 use serde_json::{Value, json};
 use swarmlet_core::condition::{self, Word, at_once};
 use swarmlet_core::model::{
-    Check, ContainerSpec, FileKind, Node, Placement, PortMode, PortSpec, PublishedRange,
+    Check, ContainerSpec, FileKind, Node, Operation, Placement, PortMode, PortSpec, PublishedRange,
     ResourceRequirements, Resources, RouteOption, Service, ServiceMode, ServiceSpec, Strategy,
     Task, TaskState, Timestamp, UnhealthyAction,
 };
@@ -110,18 +110,25 @@ pub(crate) fn service_rows(
     services: &[Service],
     tasks: &[Task],
     nodes: &[Node],
+    operations: &[Operation],
     now: Timestamp,
 ) -> Vec<ServiceRow> {
     let mut rows: Vec<_> = services
         .iter()
-        .map(|service| row(service, tasks, nodes, now))
+        .map(|service| row(service, tasks, nodes, operations, now))
         .collect();
     rows.sort_by(|a, b| natural(&a.name, &b.name));
     rows
 }
 
-fn row(service: &Service, tasks: &[Task], nodes: &[Node], now: Timestamp) -> ServiceRow {
-    let condition = condition::of(service, tasks, nodes, now);
+fn row(
+    service: &Service,
+    tasks: &[Task],
+    nodes: &[Node],
+    operations: &[Operation],
+    now: Timestamp,
+) -> ServiceRow {
+    let condition = condition::with_operations(service, tasks, nodes, operations, now);
     let own = tasks.iter().filter(|task| task.service == service.id);
     let waiting = own
         .filter(|task| task.is_live() && task.status.state <= TaskState::Pending)

@@ -116,7 +116,7 @@ fn services_are_listed_with_the_reason_to_wait() {
         waiting,
         task(&api, 12, 1, TaskState::Running),
     ];
-    let rows = service_rows(&[ng, api], &tasks, &[], NOW);
+    let rows = service_rows(&[ng, api], &tasks, &[], &[], NOW);
     check(
         &list(&rows, Style::Table).unwrap(),
         r"
@@ -198,7 +198,7 @@ fn a_digest_is_shown_where_there_is_room_for_it() {
             arch: arch.to_owned(),
         })
         .into();
-    let rows = service_rows(&[ng.clone(), api], &[], &[], NOW);
+    let rows = service_rows(&[ng.clone(), api], &[], &[], &[], NOW);
     let listed = list(&rows, Style::Table).unwrap();
     assert!(listed.contains("   h:5000/ng:1   "), "{listed}");
     // Like in Docker, an image without a tag keeps its digest.

@@ -4,7 +4,7 @@ use std::thread;
 use std::time::Duration;
 
 use ratatui::crossterm::event::{self, Event as Input};
-use swarmlet_core::model::{Deployment, Node, Service, Task, TaskId};
+use swarmlet_core::model::{Deployment, Node, Operation, Service, Task, TaskId};
 use swarmlet_lb::status::Status;
 use swarmlet_proto::v1;
 use swarmlet_proto::v1::read_events_request::Begin;
@@ -49,6 +49,7 @@ pub(crate) struct Lists {
     pub(crate) nodes: Vec<Host>,
     pub(crate) services: Vec<Service>,
     pub(crate) tasks: Vec<Task>,
+    pub(crate) operations: Vec<Operation>,
     /// The latest deployment of each stack.
     pub(crate) deployments: Vec<Deployment>,
     /// Empty if the leader is too old for them, like `usage`.
@@ -140,9 +141,10 @@ async fn lists(target: Target, interval: Duration, news: Sender<News>) {
 pub(crate) async fn read_lists(client: &Client) -> Result<Lists, ClientError> {
     let (mut control, mut notifications, mut usage) =
         (client.control(), client.notifications(), client.usage());
-    let (nodes, services, tasks, deployments, findings, usage) = tokio::try_join!(
+    let (nodes, services, operations, tasks, deployments, findings, usage) = tokio::try_join!(
         call(control.list_nodes(v1::ListNodesRequest::default())),
         client.services(),
+        client.operations(),
         client.tasks("", ""),
         if_supported(client.deployments(None)),
         if_supported(call(notifications.list_findings(v1::NotifierRequest {}))),
@@ -164,6 +166,7 @@ pub(crate) async fn read_lists(client: &Client) -> Result<Lists, ClientError> {
             .collect::<Result<_, _>>()?,
         services,
         tasks,
+        operations,
         findings: findings.findings,
         usage,
         ..Lists::default()

@@ -52,7 +52,8 @@ pub(crate) fn lines(lists: &Lists, now: Timestamp) -> Vec<ServiceLine> {
 
 pub(crate) fn line(service: &Service, lists: &Lists, now: Timestamp) -> ServiceLine {
     let nodes = lists.nodes.iter().map(|host| &host.node);
-    let condition = condition::of(service, &lists.tasks, nodes.clone(), now);
+    let condition =
+        condition::with_operations(service, &lists.tasks, nodes.clone(), &lists.operations, now);
     let own = lists.tasks.iter().filter(|task| task.service == service.id);
     let containers = usage::rows(own.clone(), nodes, &lists.usage);
     let sum = |of: fn(&UsageRow) -> Option<u64>| {

@@ -141,6 +141,7 @@ fn cluster() -> Lists {
     Lists {
         findings: Vec::new(),
         usage: v1::ReadUsageResponse::default(),
+        operations: Vec::new(),
         deployments: Vec::new(),
         own: nodes[0].node.id.to_string(),
         balancer: Some(balancer(&tasks[5..8], 100, 2)),

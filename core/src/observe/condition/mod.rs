@@ -4,10 +4,12 @@
 //!
 //! 1. what has stopped the service as a whole: its removal, a paused update, the wait of a job for its trigger;
 //! 2. the worst trouble of a task (see `trouble`), or of its requests;
-//! 3. what is in progress: a wait for a dependency, an update, a start;
+//! 3. what is in progress: an operation on a volume (see `operations`), a drain, a wait for a dependency, an update,
+//!    a start;
 //! 4. how it has ended up: completed, stopped, rolled back or running.
 
 mod counts;
+mod operations;
 #[cfg(test)]
 mod tests;
 mod triggered;
@@ -16,7 +18,8 @@ mod trouble;
 use std::fmt;
 
 use crate::model::{
-    ContainerStatus, Node, NodeState, Service, Task, TaskState, Timestamp, UpdateState,
+    Availability, ContainerStatus, Node, NodeState, Operation, Service, Task, TaskState, Timestamp,
+    UpdateState,
 };
 use crate::primary::{Vacancy, vacancy};
 use crate::safe_rollback;
@@ -65,6 +68,14 @@ pub enum Word {
     Restarting,
     /// Its tasks stop, and then it is deleted.
     Removing,
+    /// A restore replaces the data of one of its volumes.
+    Restoring,
+    /// One of its volumes moves to another node.
+    Moving,
+    /// Its tasks wait until the files of a volume are copied.
+    BackingUp,
+    /// A task keeps running on a drained node, because no other node can run it.
+    NodeDrained,
     /// It waits for a service that it depends on.
     Waiting,
     /// An update replaces its tasks.
@@ -117,6 +128,10 @@ impl fmt::Display for Word {
             Self::Failing => "failing",
             Self::Restarting => "restarting",
             Self::Removing => "removing",
+            Self::Restoring => "restoring",
+            Self::Moving => "moving",
+            Self::BackingUp => "backing-up",
+            Self::NodeDrained => "node-drained",
             Self::Waiting => "waiting",
             Self::Updating => "updating",
             Self::RollingBack => "rolling-back",
@@ -140,12 +155,30 @@ pub fn of<'a>(
     nodes: impl IntoIterator<Item = &'a Node>,
     now: Timestamp,
 ) -> ServiceCondition {
-    let (tasks, nodes) = (tasks.into_iter(), nodes.into_iter());
+    with_operations(service, tasks, nodes, [], now)
+}
+
+/// Like [`of`], but tasks that wait for one of the `operations` are not in trouble.
+#[must_use]
+pub fn with_operations<'a>(
+    service: &'a Service,
+    tasks: impl IntoIterator<Item = &'a Task>,
+    nodes: impl IntoIterator<Item = &'a Node>,
+    operations: impl IntoIterator<Item = &'a Operation>,
+    now: Timestamp,
+) -> ServiceCondition {
+    let (tasks, nodes, operations) = (tasks.into_iter(), nodes.into_iter(), operations.into_iter());
+    let is_ready = |node: &&Node| node.status.state == NodeState::Ready;
+    let (drained, lost) = nodes
+        .filter(|node| !is_ready(node) || node.spec.availability == Availability::Drain)
+        .partition(is_ready);
     let seen = Seen {
         service,
         tasks: tasks.filter(|task| task.service == service.id).collect(),
-        lost: nodes
-            .filter(|node| node.status.state != NodeState::Ready)
+        lost,
+        drained,
+        operations: operations
+            .filter(|operation| operation.is_active())
             .collect(),
         now,
     };
@@ -156,6 +189,7 @@ pub fn of<'a>(
         word,
         counts,
         advice: match word {
+            Word::Restoring => None,
             Word::NoPrimary => seen.vacancy().map(|vacancy| vacancy.advice),
             _ => advice(
                 word,
@@ -173,6 +207,8 @@ struct Seen<'a> {
     service: &'a Service,
     tasks: Vec<&'a Task>,
     lost: Vec<&'a Node>,
+    drained: Vec<&'a Node>,
+    operations: Vec<&'a Operation>,
     now: Timestamp,
 }
 
@@ -206,17 +242,10 @@ fn judge(seen: &Seen<'_>, counts: Counts) -> (Word, Option<String>) {
     let update = service.update_status.as_ref();
     let state = update.map(|update| update.state);
     let message = update.map(|update| update.message.clone());
-    let outage = service.failed_requests.outage;
-    let failing = outage.map(|outage| (Word::Failing, outage.to_string()));
-    let vacant = seen
-        .vacancy()
-        .map(|vacancy| (Word::NoPrimary, vacancy.cause));
-    let troubles = trouble::worst(seen)
-        .into_iter()
-        .chain(failing)
-        .chain(vacant);
-    let (trouble, cause) = troubles.min_by_key(|(word, _)| *word).unzip();
+    let (trouble, cause) = worst_trouble(seen, counts).unzip();
     let whole = match state {
+        // A restore may repair a paused update, and no rollback is possible until it ends.
+        _ if trouble == Some(Word::Restoring) => None,
         Some(UpdateState::Paused) => Some((Word::UpdatePaused, message.clone())),
         Some(UpdateState::RollbackPaused) => Some((Word::RollbackPaused, message.clone())),
         _ if service.waiting => Some((Word::Waiting, gate.clone().or_else(|| awaited(seen)))),
@@ -251,6 +280,20 @@ fn judge(seen: &Seen<'_>, counts: Counts) -> (Word, Option<String>) {
         }
         (None, None) => (Word::Running, trouble::recent_failure(seen).or(gate)),
     }
+}
+
+/// What is wrong with the tasks or the traffic, or else the operation on the service's volumes.
+fn worst_trouble(seen: &Seen<'_>, counts: Counts) -> Option<(Word, String)> {
+    let operation = operations::in_progress(seen);
+    let outage = seen.service.failed_requests.outage;
+    let failing = outage.map(|outage| (Word::Failing, outage.to_string()));
+    let vacant = seen
+        .vacancy()
+        .map(|vacancy| (Word::NoPrimary, vacancy.cause));
+    let is_held = operation.is_some() && counts.is_down();
+    let of_traffic = failing.into_iter().chain(vacant).filter(|_| !is_held);
+    let troubles = trouble::worst(seen).into_iter().chain(of_traffic);
+    troubles.chain(operation).min_by_key(|(word, _)| *word)
 }
 
 /// What a service waits for. Only its first tasks say which dependency is missing; an update has no tasks yet.

@@ -5,19 +5,21 @@ use std::time::Duration;
 use super::*;
 use crate::command::Command;
 use crate::model::{
-    Condition, ContainerStatus, Dependency, FailureAction, RestartCondition, ServiceMode,
-    ServiceSpec, TaskStatus,
+    Condition, ContainerStatus, Dependency, FailureAction, OperationAction, OperationId,
+    OperationKind, RestartCondition, ServiceMode, ServiceSpec, TaskStatus,
 };
-use crate::testing::{World, ingress, observed, service_id, spec};
+use crate::operations::Plan;
+use crate::testing::{World, ingress, node_id, observed, service_id, spec, volume};
 
 /// Compares `COUNTS WORD: DETAIL`. An expectation that ends with `…` is only the start.
 #[track_caller]
 fn check(world: &World, expected: &str) {
     let state = &world.state;
-    let found = of(
+    let found = with_operations(
         state.service(&service_id(1)).unwrap(),
         state.tasks(),
         state.nodes(),
+        state.operations(),
         world.now,
     );
     assert_eq!(found.advice.is_some(), found.word.is_problem());
@@ -300,4 +302,106 @@ fn advice_follows_the_cause() {
             (text, _) => assert_eq!(text.as_deref(), expected),
         }
     }
+}
+
+/// Returns the number of the node that has the volume.
+fn with_volume(replicas: u32) -> (World, u8) {
+    let world = running(replicas, |spec| {
+        spec.task.containers[0].mounts = vec![volume("data")]
+    });
+    let home = 1 + u8::from(world.state.volume("data").unwrap().node != node_id(1));
+    (world, home)
+}
+
+fn begin(world: &mut World, kind: OperationKind, target: Option<u8>) -> Operation {
+    let plan = Plan {
+        kind,
+        volumes: vec!["data".to_owned()],
+        source: world.state.volume("data").map(|volume| volume.node.clone()),
+        target: target.map(node_id),
+    };
+    let operation = plan.operation(OperationId::from_random(1), Operation::MAX_STOP);
+    world.ok(Command::BeginOperation(Box::new(operation.clone())));
+    operation
+}
+
+#[test]
+fn tasks_that_wait_for_an_operation_are_not_in_trouble() {
+    for (kind, before, held) in [
+        (
+            OperationKind::Backup,
+            "2/2 running",
+            "0/2 backing-up: the backup of…",
+        ),
+        (
+            OperationKind::Move,
+            "2/2 moving…",
+            "0/2 moving: the move of…",
+        ),
+        (
+            OperationKind::Restore,
+            "2/2 restoring…",
+            "0/2 restoring: the restore of volume data is in progress",
+        ),
+    ] {
+        let (mut world, home) = with_volume(2);
+        let (tasks, target) = (
+            world.members(),
+            (kind != OperationKind::Backup).then_some(3 - home),
+        );
+        let operation = begin(&mut world, kind, target);
+        check(&world, before);
+        world.ok(Command::StepOperation(
+            operation.step(OperationAction::Hold),
+        ));
+        world.settle();
+        check(&world, held);
+        for task in tasks {
+            world.report(&task.id, TaskState::Shutdown);
+        }
+        world.settle();
+        check(&world, held);
+        if let Some(target) = target {
+            world.ok(Command::StepOperation(
+                operation.step(OperationAction::Install),
+            ));
+            world.node_is(target, NodeState::Down);
+            check(&world, "0/2 no-node…");
+        }
+    }
+}
+
+#[test]
+fn only_a_restore_hides_the_failure_that_it_may_repair() {
+    for (kind, expected) in [
+        (OperationKind::Restore, "1/1 restoring…"),
+        (OperationKind::Move, "1/1 update-paused…"),
+    ] {
+        let (mut world, home) = with_volume(1);
+        world.pass(Duration::from_secs(100));
+        world.settle();
+        update(&mut world);
+        end(&mut world, TaskState::Rejected);
+        begin(&mut world, kind, Some(3 - home));
+        check(&world, expected);
+    }
+}
+
+#[test]
+fn tasks_that_keep_running_on_a_drained_node_do_not_lack_a_node() {
+    let (mut world, home) = with_volume(2);
+    let first = world.members().remove(0);
+    world.availability(home, Availability::Drain);
+    world.settle();
+    check(&world, "2/2 node-drained: web.1 still runs on n…");
+    world.report(&first.id, TaskState::Failed);
+    world.settle();
+    let state = &world.state;
+    let found = of(
+        state.service(&first.service).unwrap(),
+        state.tasks(),
+        state.nodes(),
+        world.now,
+    );
+    assert_eq!(found.word, Word::NoNode);
 }

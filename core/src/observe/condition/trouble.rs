@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::counts::has_completed;
-use super::{Seen, Word};
+use super::{Seen, Word, operations};
 use crate::model::{Task, TaskState};
 use crate::restart_policy::is_over;
 use crate::rules::STABLE_RUN;
@@ -21,7 +21,9 @@ pub(super) fn worst(seen: &Seen<'_>) -> Option<(Word, String)> {
     let is_done = |slot: &[&Task]| slot.iter().any(|task| has_completed(seen.service, task));
     let open = slots.values().filter(|slot| !is_done(slot));
     let troubles = open.flat_map(|slot| {
-        let members = slot.iter().filter(|task| task.is_member());
+        let members = slot
+            .iter()
+            .filter(|task| task.is_member() && !operations::excuses(seen, task));
         members.filter_map(|task| match task.is_live() {
             true => of_live(seen, task, slot),
             false => of_ended(seen, task),
@@ -64,6 +66,12 @@ fn of_live(seen: &Seen<'_>, task: &Task, slot: &[&Task]) -> Option<(Word, String
         return Some((Word::NodeLost, text));
     }
     if let (None, Some(reason)) = (&task.node, &task.status.error) {
+        if let Some(host) = drained_host(seen, task, slot) {
+            return Some((
+                Word::NodeDrained,
+                format!("{name} still runs on {host}: {reason}"),
+            ));
+        }
         // The first tasks of a service that waits are pending as well.
         return (!seen.service.waiting).then(|| (Word::NoNode, format!("{name}: {reason}")));
     }
@@ -92,6 +100,18 @@ fn of_live(seen: &Seen<'_>, task: &Task, slot: &[&Task]) -> Option<(Word, String
         }
         _ => Some(restarts(&name, failures, last)),
     }
+}
+
+/// The drained node on which the slot of a pending task still runs the same version.
+fn drained_host<'a>(seen: &Seen<'a>, pending: &Task, slot: &[&Task]) -> Option<&'a str> {
+    let running = slot.iter().find(|task| {
+        task.is_member() && task.status.state == TaskState::Running && task.spec == pending.spec
+    })?;
+    let node = seen
+        .drained
+        .iter()
+        .find(|node| running.node.as_ref() == Some(&node.id))?;
+    Some(&node.description.hostname)
 }
 
 /// A port that is published but never used is no trouble, as long as another one answers.

@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::FindingLevel::{Unclear, Warning};
 use super::{DOWN, Finding, JOB};
 use crate::condition::{self, ServiceCondition, Word};
-use crate::model::{Service, Task, Timestamp};
+use crate::model::{OperationKind, Service, Task, Timestamp};
 use crate::rules::was_stable;
 use crate::rules::work::barrier;
 use crate::state::State;
@@ -27,7 +27,8 @@ pub(super) fn find(state: &State, service: &Service, now: Timestamp) -> Vec<Find
         return Vec::new();
     }
     let (name, tasks) = (&service.spec.name, || state.tasks_of(&service.id));
-    let condition = condition::of(service, tasks(), state.nodes(), now);
+    let condition =
+        condition::with_operations(service, tasks(), state.nodes(), state.operations(), now);
     let (word, failure) = (condition.word, failure(state, service, &condition, now));
     if word.is_as_asked() || word == Word::RolledBack {
         return Vec::from_iter(failure);
@@ -41,11 +42,13 @@ pub(super) fn find(state: &State, service: &Service, now: Timestamp) -> Vec<Find
         return found;
     }
     let since = unchanged_since(state, service);
-    let is_stuck = word.is_problem() && word != Word::Restarting;
+    // A task on a drained node cannot restart, so a forgotten drain must not go unnoticed.
+    let is_stuck = (word.is_problem() && word != Word::Restarting) || word == Word::NodeDrained;
+    let is_held = tasks().any(|task| barrier(state, task).is_some());
     let mut one = described(service, &condition);
     if is_down {
         one.text.insert_str(0, "no task runs for service ");
-        let grace = if is_stuck { STUCK } else { STARTING };
+        let grace = if is_stuck || is_held { STUCK } else { STARTING };
         one = one.posted(DOWN, name, Some(since.after(grace)));
     } else if is_stuck && !is_paused(word) && !matches!(word, Word::Failing | Word::NoPrimary) {
         one = one.posted(DEGRADED, name, Some(since.after(PARTLY)));
@@ -53,7 +56,7 @@ pub(super) fn find(state: &State, service: &Service, now: Timestamp) -> Vec<Find
     let is_shown_at_once = match word {
         // These have separate checks.
         Word::NodeLost | Word::NotListening | Word::Failing | Word::NoPrimary => false,
-        Word::NoNode => !tasks().any(|task| barrier(state, task).is_some()),
+        Word::NoNode => !is_held,
         _ => is_stuck,
     };
     if is_shown_at_once || one.posted_from.is_some_and(|from| from <= now) {
@@ -110,15 +113,22 @@ fn described(service: &Service, condition: &ServiceCondition) -> Finding {
     }
 }
 
-/// The last change of the service's tasks or of their nodes. While an operation on a volume holds them, this is the end
-/// of the longest stop that it may cause.
+/// The last change of the service's tasks or of their nodes. While an operation on a volume holds them or restores their
+/// data, this is the end of the longest stop that it may cause.
 fn unchanged_since(state: &State, service: &Service) -> Timestamp {
     let of_task = |task: &Task| {
         let node = task.node.as_ref().filter(|_| task.is_live());
         let node = node.and_then(|id| state.node(id)).map(|it| it.status.since);
         let operations = state.operations().filter(|it| it.held_at > Timestamp(0));
         let operations = operations.filter(|it| it.touches(&task.volumes()));
-        let held = barrier(state, task).map(|it| it.since.after(it.max_stop));
+        let restore = state.operations().find(|operation| {
+            operation.kind == OperationKind::Restore
+                && operation.is_active()
+                && operation.touches(&task.volumes())
+        });
+        let held = barrier(state, task)
+            .or(restore)
+            .map(|operation| operation.since.after(operation.max_stop));
         operations
             .map(|it| it.since)
             .chain(held)

@@ -198,6 +198,15 @@ fn the_history_and_a_failed_load_outlast_all_members() {
     assert_eq!(word.to_string(), "no-primary");
 
     let (tasks, second) = (world.members(), begin_load(&mut world));
+    let (state, service) = (&world.state, members(&world).service);
+    let found = crate::condition::with_operations(
+        service,
+        state.tasks(),
+        [],
+        state.operations(),
+        world.now,
+    );
+    assert_eq!(found.word.to_string(), "restoring");
     assert!(restore_advice(members(&world)).contains(&first.kept_as.unwrap()));
     assert!(take(&mut world, &second, Action::Succeed));
     world.settle();
