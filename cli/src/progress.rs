@@ -6,6 +6,7 @@
 mod display;
 mod lines;
 mod source;
+mod work_logs;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -25,6 +26,7 @@ use crate::values::shown_duration;
 use display::{Display, Layout};
 pub(crate) use source::state_of;
 use source::{Answer, Question, Source};
+use work_logs::WorkLogs;
 
 /// The shortest time between two questions to the leader.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -300,6 +302,7 @@ impl Waiting<'_> {
         display: &mut Display,
     ) -> Result<Answer> {
         let (mut source, began) = (Source::default(), Instant::now());
+        let mut logs = WorkLogs::default();
         loop {
             let asked = Instant::now();
             let answer = source.ask(self.client, &question).await?;
@@ -309,6 +312,9 @@ impl Waiting<'_> {
             }
             if is_over(&answer) {
                 return Ok(answer);
+            }
+            if !self.flags.quiet {
+                logs.update(self.client, &answer.reports, display.bars());
             }
             // A manager that needs long for an answer gets as much time for its other work. Otherwise the pause adds
             // at most 2 % to the wait.

@@ -4,7 +4,7 @@ use std::process::ExitCode;
 
 use anyhow::{Result, bail};
 use swarmlet_core::data_warnings::ONE_HOST_PREFIX;
-use swarmlet_core::model::Service;
+use swarmlet_core::model::{Service, Task};
 use swarmlet_core::untied_writers::UNTIED_PREFIX;
 use swarmlet_core::verdict::Aim;
 use swarmlet_docker_api::View;
@@ -48,7 +48,7 @@ pub(crate) async fn run(mut command: ServiceCommand, client: &Client) -> Result<
         ServiceCommand::Scale(args) => return scale(&args, client).await,
         ServiceCommand::Rebalance(args) => return rebalance::rebalance(&args, client).await,
         ServiceCommand::Ls(args) => ls(&args, None, client).await?,
-        ServiceCommand::Ps(args) => ps(&args, client).await?,
+        ServiceCommand::Ps(args) => ps(&args, Vec::new(), client).await?,
         ServiceCommand::Runs(args) => job_runs::runs(&args, client).await?,
         ServiceCommand::Inspect(args) => inspect(&args, client).await?,
         ServiceCommand::Rm(args) => rm(&args, client).await?,
@@ -107,11 +107,11 @@ pub(super) async fn ls(args: &ServiceLsArgs, stack: Option<&str>, client: &Clien
     Ok(())
 }
 
-pub(super) async fn ps(args: &ServicePsArgs, client: &Client) -> Result<()> {
+/// Lists the tasks of services, in addition to `tasks`.
+pub(super) async fn ps(args: &ServicePsArgs, mut tasks: Vec<Task>, client: &Client) -> Result<()> {
     check_filters(&args.filter, &["id", "name", "node", "desired-state"])?;
     let nodes = client.nodes_by_id().await?;
     let mut services = Vec::new();
-    let mut tasks = Vec::new();
     let mut published = Vec::new();
     let mut failures = Failures::default();
     for name in &args.services {

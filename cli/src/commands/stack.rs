@@ -9,7 +9,7 @@ use std::time::Instant;
 
 use anyhow::Result;
 use swarmlet_compose::{Deployed, NAMESPACE_LABEL, Stack};
-use swarmlet_core::model::RuntimeKind;
+use swarmlet_core::model::{OneOff, RuntimeKind, Service, Task};
 
 use super::project::existing;
 use super::project::files::Input;
@@ -168,5 +168,27 @@ async fn ps(args: StackPsArgs, client: &Client) -> Result<()> {
         printed: args.printed,
         services: services.iter().map(|one| one.id.to_string()).collect(),
     };
-    service::ps(&args, client).await
+    service::ps(&args, one_off_tasks(&services, client).await?, client).await
+}
+
+/// The live tasks of the services' steps, runs and loads. No list of services has their jobs.
+async fn one_off_tasks(services: &[Service], client: &Client) -> Result<Vec<Task>> {
+    let mut found = Vec::new();
+    for task in client.tasks("", "").await? {
+        let mut containers = task.spec.containers.iter();
+        if !task.is_live()
+            || !containers.any(|container| container.labels.contains_key(OneOff::LABEL))
+        {
+            continue;
+        }
+        let one_off = match client.service(task.service.as_str()).await {
+            // The job has just been removed.
+            Err(ClientError::Refused(_)) => None,
+            job => job?.spec.one_off,
+        };
+        if one_off.is_some_and(|job| services.iter().any(|service| service.id == job.parent)) {
+            found.push(task);
+        }
+    }
+    Ok(found)
 }

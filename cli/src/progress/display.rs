@@ -96,6 +96,14 @@ impl Display {
         }
     }
 
+    /// The lines that are updated in place, which other output must not overwrite.
+    pub(super) fn bars(&self) -> Option<&MultiProgress> {
+        match &self.output {
+            Output::Terminal(terminal) => Some(&terminal.bars),
+            Output::Lines | Output::Nothing => None,
+        }
+    }
+
     /// Stops updating and leaves the last output on the terminal.
     pub(super) fn end(&mut self) {
         if let Output::Terminal(terminal) = &self.output {

@@ -188,6 +188,18 @@ fn a_failed_migration_runs_again_and_a_rollback_does_not_run_it() {
 }
 
 #[test]
+fn a_deployment_shows_the_output_of_a_long_step() {
+    let shop = Shop::new(1);
+    let step = "pre_start: [{command: ['-c', 'echo adding a column; sleep 9']}]";
+    shop.write(
+        &[("web", &format!("{}, {step}", script("exec sleep 600")))],
+        "",
+    );
+    let said = shop.stack(0, "deploy").stderr;
+    assert_eq!(said.matches("| adding a column").count(), 1, "{said}");
+}
+
+#[test]
 fn removing_a_step_fails_its_deployment() {
     let shop = Shop::new(1);
     let runs = shop.path("runs");
@@ -205,6 +217,7 @@ fn removing_a_step_fails_its_deployment() {
             .map(drop)
             .map_err(|error| error.to_string())
     });
+    assert_has(&shop.stack(0, "ps").stdout, &["shop_web-pre-start-1.1"]);
     shop.cluster
         .ok(0, &["service", "rm", "shop_web-pre-start-1"]);
     wait_until("the failure", || match shop.states() {

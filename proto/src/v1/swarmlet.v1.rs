@@ -5309,6 +5309,9 @@ pub struct BackupScheduleResponse {
     /// How to mark those. Version 0.3 sends none.
     #[prost(string, tag = "5")]
     pub advice: ::prost::alloc::string::String,
+    /// Whether ConfigureBackups has created the directory of the destination.
+    #[prost(bool, tag = "660")]
+    pub created_directory: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RequestBackupRequest {}
@@ -11219,6 +11222,8 @@ pub struct Progress {
     pub watching_ns: ::core::option::Option<u64>,
     #[prost(string, optional, tag = "440")]
     pub outlook: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(string, optional, tag = "660")]
+    pub running_work: ::core::option::Option<::prost::alloc::string::String>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct JobProgress {

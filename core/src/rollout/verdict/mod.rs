@@ -233,7 +233,10 @@ pub(crate) fn judge_alone(state: &State, id: &ServiceId, goal: &Goal, now: Times
     match failure.or_else(|| case.blocked()) {
         Some(failure) => report.verdict = Verdict::Failed(failure),
         None if is_complete && !case.awaits_step(aim) => case.verify(&mut report),
-        None => report.progress.outlook = Some(case.outlook()),
+        None => {
+            report.progress.outlook = Some(case.outlook());
+            report.progress.running_work = case.running_work();
+        }
     }
     if report.failure().is_some() {
         report

@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::Case;
 use crate::model::settings::Value;
 use crate::model::{
-    DeploymentState, NAMESPACE_LABEL, Promotion, ReleasePhase, Service, ServiceSpec, Task,
+    DeploymentState, NAMESPACE_LABEL, Promotion, ReleasePhase, Service, ServiceSpec, Task, TaskId,
     TaskState, Timestamp, UpdateState,
 };
 use crate::one_off::steps;
@@ -89,6 +89,19 @@ impl Case<'_> {
             doing.as_deref().unwrap_or("watches its new tasks"),
             deadline,
         )
+    }
+
+    /// [`Progress::running_work`](super::Progress::running_work).
+    pub(super) fn running_work(&self) -> Option<TaskId> {
+        let (state, service) = (self.state, self.tally.service);
+        let steps = state
+            .services()
+            .filter(|job| job.spec.is_step_of(&service.id));
+        let own = crate::rules::work::is_one_time(state, service).then_some(service);
+        let mut tasks = steps.chain(own).flat_map(|job| state.tasks_of(&job.id));
+        let running =
+            tasks.find(|task| task.is_member() && task.status.state == TaskState::Running);
+        running.map(|task| task.id.clone())
     }
 
     pub(super) fn until(&self, what: &str, deadline: Option<Timestamp>) -> String {

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use super::{Aim, MAX_FAILURES};
 use crate::model::{
-    Failure, FailureAction, NodeState, RestartCondition, Service, ServiceMode, Task, TaskState,
-    TaskStatus, Timestamp, UpdateState,
+    Failure, FailureAction, NodeState, RestartCondition, Service, ServiceMode, Task, TaskId,
+    TaskState, TaskStatus, Timestamp, UpdateState,
 };
 use crate::one_off::steps::{self, Pending};
 use crate::restart_policy::is_over;
@@ -46,6 +46,8 @@ pub struct Progress {
     pub watching: Option<Duration>,
     /// What the verdict waits for, and for how long. It changes every second.
     pub outlook: Option<String>,
+    /// A running task of the step or the job that the verdict waits for.
+    pub running_work: Option<TaskId>,
 }
 
 /// The progress of tasks that run to completion.
@@ -182,6 +184,7 @@ impl<'a> Tally<'a> {
             job: self.job,
             watching: None,
             outlook: None,
+            running_work: None,
         }
     }
 
