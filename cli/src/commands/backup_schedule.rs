@@ -93,6 +93,12 @@ pub(crate) async fn configure(args: &ClusterUpdateArgs, client: &Client) -> Resu
         eprintln!("Each new volume backup is verified with a test restore.");
     }
     warn_of_unmarked(&answer.unmarked, &answer.advice);
+    if answer.created_directory {
+        eprintln!(
+            "WARNING: {} did not exist, so the leader has created it: check the path.",
+            schedule.destination
+        );
+    }
     if !schedule.destination.is_bucket() {
         eprintln!(
             "WARNING: backups are written to this directory on the current leader. Mount the same network file system \

@@ -316,6 +316,25 @@ impl Drop for BindMount<'_> {
 }
 
 #[test]
+fn a_missing_directory_is_refused_or_named() {
+    let (cluster, _aws) = start(1);
+    let directory = tempfile::tempdir().unwrap();
+    let unique = directory.path().file_name().unwrap().display();
+    let mistyped = format!("cluster update --backup-to /{unique}/sets");
+    let said = cluster.fails(0, 1, &words(&mistyped));
+    assert!(said.contains("the leader has no directory /"), "{said}");
+    assert!(schedule(&cluster, 0).is_null());
+    let line = format!(
+        "cluster update --backup-to {}/sets",
+        directory.path().display()
+    );
+    for is_new in [true, false] {
+        let said = cluster.ok(0, &words(&line)).stderr;
+        assert_eq!(said.contains("did not exist"), is_new, "{said}");
+    }
+}
+
+#[test]
 fn as_root_a_directory_whose_mount_is_gone_gets_nothing() {
     let (cluster, _aws) = start(1);
     let (disk, point) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());

@@ -118,6 +118,28 @@ pub(super) async fn mounts(location: &Location) -> Option<Mounts> {
     None
 }
 
+/// Whether a destination is a directory that does not exist yet. Scripts rely on its creation.
+///
+/// # Errors
+/// The directory is missing where a mount is expected. The text continues "the leader".
+pub(super) async fn is_new_directory(destination: &Location) -> Result<bool, String> {
+    let Some(mounts) = mounts(destination).await else {
+        return Ok(false);
+    };
+    let path = Path::new(destination.name());
+    let mut existing = path;
+    while let (Ok(false), Some(parent)) = (fs::try_exists(existing).await, existing.parent()) {
+        existing = parent;
+    }
+    if existing != path && mounts.expects_mount(path, existing) {
+        return Err(format!(
+            "has no directory {destination}: correct the path, or mount a network file system there on every manager; \
+             to create it on the leader's local disk, add --backup-accept-unmounted"
+        ));
+    }
+    Ok(existing != path)
+}
+
 /// The error for a directory whose mount is gone.
 pub(super) fn unmounted(raft: &Raft, destination: &Location, mount: &str) -> String {
     let state = raft.state();

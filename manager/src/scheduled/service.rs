@@ -76,7 +76,13 @@ impl BackupSchedules for ScheduleService {
                 request.accept_unmounted,
             )
             .await?;
+        let mut created_directory = false;
         if let (Some(destination), Some(cluster)) = (&settings.destination, state.cluster()) {
+            let known = state.backup_schedule().map(|known| &known.destination);
+            if !request.accept_unmounted && known != Some(destination) {
+                let is_new = destination::is_new_directory(destination);
+                created_directory = within_deadline(destination, is_new).await?;
+            }
             let own = destination.join(cluster.id.as_str());
             let tried = async {
                 try_out(&own.join("probe")).await?;
@@ -103,7 +109,9 @@ impl BackupSchedules for ScheduleService {
             Ok(changed)
         };
         change(&self.0, edit).await?;
-        Ok(self.shown())
+        let mut shown = self.shown();
+        shown.get_mut().created_directory = created_directory;
+        Ok(shown)
     }
 
     async fn inspect_backups(
@@ -229,6 +237,7 @@ impl ScheduleService {
             advice: backup_schedule::mark_advice(&state, &names),
             marked: backup_schedule::planned(&state).into_keys().collect(),
             unmarked,
+            created_directory: false,
         })
     }
 }

@@ -95,6 +95,17 @@ impl Mounts {
         !self.all.iter().any(|known| known == Path::new(point)) && !self.current.starts_with(point)
     }
 
+    /// Whether a `missing` directory stands for a mount that is not there: it would be on the root file system, either in a
+    /// place for mounts or in a top-level directory that is missing too. `existing` is its nearest ancestor that exists.
+    #[must_use]
+    pub fn expects_mount(&self, missing: &Path, existing: &Path) -> bool {
+        let root = Path::new("/");
+        self.current == root
+            && (missing.starts_with("/mnt")
+                || missing.starts_with("/media")
+                || (existing == root && missing.parent() != Some(root)))
+    }
+
     /// The mount point that contains the destination.
     #[must_use]
     pub fn current(&self) -> String {

@@ -310,3 +310,25 @@ fn the_last_backup_of_a_volume_is_one_that_exists() {
         assert_eq!(shown, site.sets.last().map(|set| set.time));
     }
 }
+
+#[test]
+fn a_missing_directory_is_refused_only_where_a_mount_is_expected() {
+    for (missing, existing, expected) in [
+        ("/mnt/nothing", "/mnt", true),
+        ("/media/unmounted/prod", "/media/unmounted", true),
+        ("/mtn/share", "/", true),
+        ("/mnt/share/prod", "/mnt/share", false),
+        ("/var/backups/swarmlet/prod", "/var/backups", false),
+        ("/backups", "/", false),
+    ] {
+        let mounts = Mounts::parse(
+            "9 1 0:5 / /mnt/share rw - nfs4 files:/ rw",
+            existing.as_ref(),
+        );
+        assert_eq!(
+            mounts.expects_mount(missing.as_ref(), existing.as_ref()),
+            expected,
+            "{missing}"
+        );
+    }
+}
