@@ -277,9 +277,9 @@ impl Volumes {
         let mut files = node.ask(collect).await?;
         files.warnings = warnings;
         if sizes.is_pair && !loading.has_passwords && operation.kind != OperationKind::Verify {
-            files.warnings.push(format!(
-                "the passwords of service {service} could not be read before the restore, so its accounts now have \
-                 those of the backup: reset any password that has changed since"
+            self.note(format!(
+                "the accounts of service {service} get their passwords from the backup, because no running database \
+                 reported newer ones"
             ));
         }
         sizes.left = volume_size(&files);

@@ -166,16 +166,16 @@ settle_passwords() {
         CREATE TEMPORARY TABLE initial LIKE present;
         INSERT INTO initial VALUES $initial; ${present:+INSERT INTO present VALUES $present;}
         CREATE TEMPORARY TABLE accounts AS SELECT user, host, CONVERT($credentials USING utf8mb4) COLLATE utf8mb4_bin AS dumped,
-            present.secret AS wanted, initial.secret AS given,
+            present.secret AS earlier, present.secret AS wanted, initial.secret AS given,
             IF(user = 'root', 'MARIADB_ROOT_PASSWORD', 'MARIADB_PASSWORD') AS variable
             FROM global_priv LEFT JOIN present USING (user, host) LEFT JOIN initial USING (user, host) WHERE NOT $own;
         UPDATE accounts SET given = NULL WHERE user NOT IN ('root', x'$(printf %s "$app" | od -An -v -tx1 | tr -d ' \n')');
         UPDATE accounts SET wanted = COALESCE(IF(variable IN ($newer), given, NULL), wanted, dumped);
         UPDATE global_priv JOIN accounts USING (user, host) SET priv = JSON_MERGE_PATCH(priv, wanted) WHERE wanted <> dumped;
         FLUSH PRIVILEGES;
-        SELECT CONCAT('kept ', GROUP_CONCAT($account SEPARATOR ', ')) FROM accounts WHERE given IS NULL AND wanted <> dumped;
         SELECT CONCAT_WS(' ', IF(wanted = given, 'set', 'stale'), variable, $account) FROM accounts
-            WHERE IF(wanted = given, given <> dumped, JSON_VALUE(wanted, '\$.plugin') = JSON_VALUE(given, '\$.plugin'));" |
+            WHERE IF(wanted = given, given <> COALESCE(earlier, dumped),
+                JSON_VALUE(wanted, '\$.plugin') = JSON_VALUE(given, '\$.plugin'));" |
         sql mysql
 }
 

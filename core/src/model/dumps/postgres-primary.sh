@@ -103,8 +103,6 @@ replace_roles() {
         SELECT 'DROP OWNED BY ' || names, 'DROP ROLE ' || names
             FROM (SELECT string_agg(quote_ident(role), ',') AS names FROM present) AS roles \\gexec
         $roles
-        SELECT 'kept ' || string_agg(role, ', ' ORDER BY role) FROM pg_authid JOIN present ON role = rolname
-            WHERE hash IS DISTINCT FROM rolpassword;
         UPDATE pg_authid SET rolpassword = hash, rolvaliduntil = expiry FROM present WHERE role = rolname;
         COMMIT" | sql -v VERBOSITY=terse -v kept="$kept"
 }
@@ -131,13 +129,12 @@ load_primary() {
     find_kept_roles
     read_roles
     empty_primary
-    verdicts=$(replace_roles)
+    replace_roles
     run_dump -v swap="$swap" -v grant_rewind="$grant_rewind" | {
         follow 1
         judge_failures
     }
     await_standbys
-    printf '%s\n' "$verdicts" | report_passwords
 }
 
 check_primary

@@ -190,17 +190,15 @@ BEGIN
     RETURN decode(part[5], 'base64') = sha256(pg_temp.pad(secret, '5c') || sha256(pg_temp.pad(secret, '36') || 'Server Key'::bytea));
 EXCEPTION WHEN undefined_function THEN RETURN false;
 END $$;
-CREATE TEMPORARY TABLE own AS SELECT pg_temp.fits(rolpassword, :'password') AS dump_fits,
+CREATE TEMPORARY TABLE own AS SELECT pg_temp.fits(coalesce(hash, rolpassword), :'password') AS was_set,
     :newer OR pg_temp.fits(coalesce(hash, rolpassword), :'password') AS is_set
     FROM pg_authid LEFT JOIN present ON role = rolname WHERE rolname = current_user AND :'initial' <> '' AND :'password' <> '';
-SELECT 'kept ' || string_agg(role, ', ' ORDER BY role) FROM pg_authid JOIN present ON role = rolname
-    WHERE hash IS DISTINCT FROM rolpassword AND (role <> current_user OR NOT EXISTS (TABLE own));
 UPDATE pg_authid SET rolpassword = hash, rolvaliduntil = expiry FROM present WHERE role = rolname;
 -- A pooler may have a copy of the hash, so one that fits stays, unless this server expects another method.
 UPDATE pg_authid SET rolvaliduntil = CASE WHEN rolvaliduntil > now() THEN rolvaliduntil END, rolpassword =
     CASE WHEN left(rolpassword, 3) = left(:'initial', 3) AND pg_temp.fits(rolpassword, :'password') THEN rolpassword ELSE :'initial' END
     FROM own WHERE rolname = current_user AND is_set;
-SELECT CASE WHEN is_set THEN 'set' ELSE 'stale' END || ' POSTGRES_PASSWORD ' || current_user FROM own WHERE NOT (dump_fits AND is_set);
+SELECT CASE WHEN is_set THEN 'set' ELSE 'stale' END || ' POSTGRES_PASSWORD ' || current_user FROM own WHERE NOT was_set;
 COMMIT;
 SQL
     } | sql -v VERBOSITY=terse -v newer="$newer"

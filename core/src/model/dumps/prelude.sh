@@ -106,15 +106,14 @@ judge_failures() {
     printf '%s\n' "all rows are loaded, but these objects were skipped: $failed." >&2
 }
 
-# Reads what `settle_passwords` prints: `kept ACCOUNTS`, `set VARIABLE ACCOUNT` and `stale VARIABLE ACCOUNT`.
+# Reads what `settle_passwords` prints: `set VARIABLE ACCOUNT` and `stale VARIABLE ACCOUNT`. Both can lock clients out.
 report_passwords() {
     while read -r verdict rest; do
         variable=${rest%% *} account=${rest#* }
         how="\`swarmlet exec -it ${SWARMLET_SERVICE:-SERVICE} $(password_command "$account")\`"
         case $verdict in
-        kept) printf 'these accounts keep their present password, not that of the dump: %.200s.\n' "$rest" ;;
-        set) printf '%s\n' "$account has the password in $variable, not that of the dump." \
-            "If its clients use another one, set that with $how." ;;
+        set) printf '%s\n' "database account $account has the password in $variable now, and had another one before." \
+            "If its clients still use the earlier one, set that with $how." ;;
         stale) printf '%s\n' "the password in $variable does not work for $account, which was given another one." \
             "If its clients use the one in the variable, set that with $how." ;;
         esac
