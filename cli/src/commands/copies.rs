@@ -238,6 +238,8 @@ fn external(stack: &Stack) -> BTreeSet<String> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Rest {
     OtherNodes,
+    /// The nodes leave without a question, so it is too late to move their volumes.
+    OtherNodesAtOnce,
     Nothing,
 }
 
@@ -253,7 +255,7 @@ pub(super) async fn only_on(nodes: &[&str], rest: Rest, client: &Client) -> Resu
         .nodes()
         .filter(|node| nodes.contains(&node.id.as_str()));
     let replicated = match rest {
-        Rest::OtherNodes => volumes_of_members(nodes, client).await?,
+        Rest::OtherNodes | Rest::OtherNodesAtOnce => volumes_of_members(nodes, client).await?,
         Rest::Nothing => BTreeSet::new(),
     };
     let mut lines = Vec::new();
@@ -297,7 +299,10 @@ fn warnings(state: &State, node: &Node, rest: Rest, replicated: &BTreeSet<String
                 "tasks that use the volume cannot run without that node; to move the volume, run `swarmlet volume \
                  move {name} NODE`"
             ),
-            Rest::Nothing => format!("to save it, first run `swarmlet volume backup {name} FILE`"),
+            Rest::OtherNodesAtOnce => {
+                "the volume remains in Docker there, but its tasks cannot run without that host".to_owned()
+            }
+            Rest::Nothing => return format!("note: the data of volume {name} is only on {hostname}, and remains in Docker there"),
         };
         format!("WARNING: the data of volume {name} is only on {hostname}: {advice}")
     });

@@ -71,7 +71,12 @@ pub(crate) async fn run(args: DownArgs, target: &Target) -> Result<ExitCode> {
     if !found.is_empty() {
         print(&plan(&found, &rest))?;
         if let Some(client) = &client {
-            warn_of_data(&found, &rest, client).await?;
+            let rest = match rest[..] {
+                [] => Rest::Nothing,
+                _ if args.yes => Rest::OtherNodesAtOnce,
+                _ => Rest::OtherNodes,
+            };
+            warn_of_data(&found, rest, client).await?;
         }
         if !args.yes && !confirmed()? {
             eprintln!("Nothing was changed.");
@@ -204,14 +209,9 @@ fn plan(hosts: &[Leaving<'_>], rest: &[Known]) -> String {
 }
 
 /// Names the volumes whose data is only on the hosts.
-async fn warn_of_data(hosts: &[Leaving<'_>], rest: &[Known], client: &Client) -> Result<()> {
+async fn warn_of_data(hosts: &[Leaving<'_>], rest: Rest, client: &Client) -> Result<()> {
     let members = hosts.iter().filter_map(|one| one.facts.member.as_ref());
     let nodes: Vec<&str> = members.map(|member| member.node.as_str()).collect();
-    let rest = if rest.is_empty() {
-        Rest::Nothing
-    } else {
-        Rest::OtherNodes
-    };
     for warning in copies::only_on(&nodes, rest, client).await? {
         eprintln!("{warning}");
     }

@@ -52,9 +52,10 @@ impl VolumeUsers {
         let of_tasks = waiting_or_placed
             .clone()
             .map(|task| task.service_name.clone());
-        let shares = |service: &&Service| service.shared_volumes().contains(&volume.name);
+        let shares = |service: &&Service| service.needs_volume(&volume.name);
         let services = self.services.iter().filter(shares);
         let services = services.map(|service| service.spec.name.clone());
+        let services: BTreeSet<String> = services.chain(of_tasks).collect();
         let has_data = |node: &NodeId| volume.is_per_node || *node == volume.node;
         let placed = waiting_or_placed.filter(|task| task.node.as_ref().is_some_and(has_data));
         let tasks: BTreeSet<String> = placed.map(Task::name).collect();
@@ -78,14 +79,14 @@ impl VolumeUsers {
             (None, Presence::Missing) => "missing",
 
             (None, Presence::Replaced) => "replaced",
-            (None, Presence::Unknown | Presence::Present) => state(node, tasks.is_empty()),
+            (None, Presence::Unknown | Presence::Present) => state(node, services.is_empty()),
         };
         let backup = volume.last_backup.as_ref();
         ShownVolume {
             last_backup_age_seconds: backup.map(|it| self.now.since(it.at).as_secs()),
             state: word.to_owned(),
             other_copies,
-            services: services.chain(of_tasks).collect(),
+            services,
             tasks,
             volume,
         }
@@ -293,6 +294,19 @@ mod tests {
         users.state = users.state.with_operations(vec![operation]);
         assert_eq!(users.shown(volume("data", 1)).state, "moving");
         assert_eq!(users.shown(volume("logs", 1)).state, "unused");
+    }
+
+    #[test]
+    fn a_volume_is_in_use_while_its_service_has_no_task() {
+        let mut users = users(|_| {});
+        users.tasks.clear();
+        assert_eq!(users.shown(volume("data", 1)).state, "in use");
+        for service in &mut users.services[..2] {
+            service.spec.task.containers[0].mounts[0].source =
+                "{{.Service.Name}}-{{.Task.Slot}}".to_owned();
+        }
+        let states = ["db-1", "db-2", "dump-2"].map(|name| users.shown(volume(name, 1)).state);
+        assert_eq!(states, ["in use", "unused", "in use"]);
     }
 
     #[test]

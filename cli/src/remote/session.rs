@@ -55,7 +55,7 @@ impl Session {
     pub(crate) async fn run(&mut self, task: &str) -> Result<Answer, Failure> {
         // Further words may be a token.
         let step = task.split(' ').next().unwrap_or_default();
-        let _wait = Wait::open(format!("step `{step}` on {}", self.host));
+        let _wait = Wait::open(format!("{} to {}", self.host, activity(step)));
         let line = format!("{task}\n");
         match self.running.stdin.write_all(line.as_bytes()).await {
             Ok(()) => self.answer().await,
@@ -126,5 +126,21 @@ impl Session {
                 text.push_str(&line);
             }
         }
+    }
+}
+
+/// What a host does during a task of its script. The text continues "Waiting for HOST to".
+fn activity(task: &str) -> &'static str {
+    match task {
+        "facts" | "info" | "version" => "report its state",
+        "doctor" => "run its checks",
+        "engine" => "install Docker",
+        "install" => "install swarmlet",
+        "start" => "start the daemon",
+        "init" => "create the cluster",
+        "join" => "join the cluster",
+        "leave" => "leave the cluster",
+        "uninstall" => "remove swarmlet",
+        _ => "finish a command",
     }
 }

@@ -2,11 +2,11 @@
 
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, bail};
 
 use super::saved::{SavedCluster, SavedFile};
 use super::{SshHost, dial};
-use crate::client::Client;
+use crate::client::{Client, ClientError};
 
 /// The variable with hosts, separated by commas.
 const VARIABLE: &str = "SWARMLET_HOST";
@@ -53,7 +53,18 @@ impl Target {
     /// The choice is invalid, or no daemon can be reached.
     pub(crate) async fn connect(&self) -> Result<Client> {
         match self.choose()? {
-            Chosen::Socket(path) => Ok(Client::connect(&path).await?),
+            Chosen::Socket(path) => match Client::connect(&path).await {
+                Err(ClientError::NoDaemon(_))
+                    if self.socket_from == SocketFrom::Default && !is_host() =>
+                {
+                    bail!(
+                        "Cannot connect to the swarmlet daemon at unix://{}, and no remote cluster is selected: to create a \
+                     cluster, run `swarmlet up HOST...`; to use an existing one, run `swarmlet context use HOST...`",
+                        path.display()
+                    )
+                }
+                connected => Ok(connected?),
+            },
             Chosen::Hosts(hosts) => connect(&hosts).await,
             Chosen::Saved(cluster) => connect(&cluster.hosts).await.context(
                 "the saved hosts cannot be used (to change them, run `swarmlet context use`)",
@@ -104,6 +115,13 @@ pub(crate) fn warn_of_overrides() {
             );
         }
     }
+}
+
+/// Whether this machine has the files of a daemon, unlike a user's computer.
+fn is_host() -> bool {
+    ["/var/lib/swarmlet", "/etc/swarmlet"]
+        .iter()
+        .any(|path| Path::new(path).exists())
 }
 
 /// Flags come before variables, and both come before the saved cluster.

@@ -112,7 +112,7 @@ fn messages_about_a_file_name_its_service_and_use_its_syntax() {
     check("cpus: 4000", "", "service m_web: a limit of 4000 CPUs", 1);
     let advice = "name: \"m_v-{{.Task.Slot}}\"";
     check("scale: 2", "", advice, 1);
-    assert!(check("scale: 2", advice, "on one node", 0).contains("This is a plan"));
+    assert!(check("scale: 2", advice, "on one host", 0).contains("This is a plan"));
     let long = format!("healthcheck: {{test: {}}}", "x".repeat(1 << 20));
     check(&long, "", "service m_web has", 1);
     let endless = cluster

@@ -50,11 +50,24 @@ pub fn one_host(spec: &ServiceSpec, before: Option<&ServiceSpec>) -> Option<Stri
             .filter(|_| has_replicas)
     };
     let volume = tie(spec).filter(|_| before.and_then(tie).is_none())?;
+    let is_of_path = spec.task.containers.iter().any(|container| {
+        let mut mounts = container.mounts.iter();
+        mounts.any(|mount| mount.source == volume && container.is_local_volume(mount))
+    });
+    let volume = printable(&volume);
+    let setting = if !spec.labels.contains_key(NAMESPACE_LABEL) {
+        format!("source={volume}{PER_SLOT}")
+    } else if is_of_path {
+        "remove the source from the mount".to_owned()
+    } else {
+        format!("add `name: \"{volume}{PER_SLOT}\"` to its entry in the top-level `volumes`")
+    };
     Some(format!(
-        "{ONE_HOST_PREFIX} of service {} share the local volume {}, so they all run on one host and stop if it \
-         fails. To spread them, use shared storage such as NFS, or end the volume's name with {PER_SLOT}",
-        spec.name,
-        printable(&volume)
+        "{ONE_HOST_PREFIX} of service {} share the local volume {volume}, so they all run on one host and stop if it \
+         fails.\n\
+         To spread tasks that need the same files, such as uploads, use shared storage such as NFS.\n\
+         If each task needs only its own files, give it a new, empty volume: {setting}\n",
+        spec.name
     ))
 }
 

@@ -128,6 +128,18 @@ impl Service {
         self.spec.shared_volumes(Some(&self.id))
     }
 
+    /// Whether its tasks mount a local volume whenever they run. Without replicas, the volumes of all slots count.
+    #[must_use]
+    pub fn needs_volume(&self, name: &str) -> bool {
+        let last = self.spec.mode.replicas().filter(|&replicas| replicas > 0);
+        let mut slots = self
+            .spec
+            .slot_sources()
+            .filter_map(|source| self.slot_of_volume(source, name));
+        self.shared_volumes().iter().any(|shared| shared == name)
+            || slots.any(|slot| last.is_none_or(|last| slot <= last))
+    }
+
     /// The name that a mount's source gives in a slot.
     pub(crate) fn volume_of_slot(&self, source: &str, slot: u32) -> String {
         let parts = template(source).unwrap_or_default().into_iter();

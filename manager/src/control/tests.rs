@@ -168,7 +168,10 @@ fn replicas_that_share_a_volume_are_no_surprise() {
         spec.name = "db".to_owned();
         spec.mode = ServiceMode::Replicated { replicas };
         spec.task.containers[0].mounts = vec![mount(source)];
-        let warning = volumes::warning(&State::default(), &spec);
+        let mut warnings = super::specs::warnings(&State::default(), &spec);
+        warnings.extend(volumes::warning(&State::default(), &spec));
+        let warning = warnings.pop();
+        assert_eq!(warnings, [""; 0]);
         match (&warning, expected) {
             (Some(warning), Some(part)) => assert!(warning.contains(part), "{warning}"),
             _ => assert_eq!(warning.as_deref(), expected),
@@ -178,7 +181,7 @@ fn replicas_that_share_a_volume_are_no_surprise() {
     check(
         2,
         "data",
-        Some("all 2 tasks of service db will run on one node"),
+        Some("all replicas of service db share the local volume data"),
     );
     check(2, "data", Some("source=data-{{.Task.Slot}}"));
     check(2, "data-{{.Task.Slot}}", None);

@@ -46,37 +46,8 @@ pub(super) fn holders(state: &State, name: &str) -> String {
     Vec::from_iter(all).join(", ")
 }
 
-/// Warns about data that may not be where the user expects it.
-pub(super) fn warning(state: &State, spec: &ServiceSpec) -> Option<String> {
-    one_node(state, spec).or_else(|| other_nodes(state, spec))
-}
-
-/// Warns about tasks that will all run on one node because they share a volume. Docker Swarm spreads them, and gives
-/// each node an empty volume.
-fn one_node(state: &State, spec: &ServiceSpec) -> Option<String> {
-    let replicas = spec.mode.replicas().filter(|&replicas| replicas > 1)?;
-    let ties = |name: &String| !state.volume(name).is_some_and(|volume| volume.is_per_node);
-    let volume = spec.shared_volumes(None).into_iter().find(ties)?;
-    let is_of_path = spec.task.containers.iter().any(|container| {
-        let mut mounts = container.mounts.iter();
-        mounts.any(|mount| mount.source == volume && container.is_local_volume(mount))
-    });
-    let name = format!("{volume}-{{{{.Task.Slot}}}}");
-    let setting = match spec.labels.contains_key(NAMESPACE_LABEL) {
-        true if is_of_path => "remove the source from the mount".to_owned(),
-        true => format!("add `name: \"{name}\"` to its entry in the top-level `volumes`"),
-        false => format!("source={name}"),
-    };
-    Some(format!(
-        "note: all {replicas} tasks of service {} will run on one node, because they share volume {volume}.\n\
-         To spread tasks that need the same files, such as uploads, use shared storage such as NFS.\n\
-         If each task needs only its own files, give it a new, empty volume: {setting}\n",
-        spec.name
-    ))
-}
-
 /// Warns about a task that writes to a directory of its node, and may later start on a node without this data.
-fn other_nodes(state: &State, spec: &ServiceSpec) -> Option<String> {
+pub(super) fn warning(state: &State, spec: &ServiceSpec) -> Option<String> {
     let is_tied = |constraint: &Constraint| {
         constraint.op == ConstraintOp::Equal
             && matches!(
@@ -85,7 +56,9 @@ fn other_nodes(state: &State, spec: &ServiceSpec) -> Option<String> {
             )
     };
     let nodes = state.nodes().count();
-    let is_free = nodes > 1 && !spec.mode.is_global();
+    let ties = |name: &String| !state.volume(name).is_some_and(|volume| volume.is_per_node);
+    let is_free =
+        nodes > 1 && !spec.mode.is_global() && !spec.shared_volumes(None).iter().any(ties);
     if !is_free || spec.task.placement.constraints.iter().any(is_tied) {
         return None;
     }

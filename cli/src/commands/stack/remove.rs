@@ -7,7 +7,7 @@ use anyhow::{Result, ensure};
 use swarmlet_compose::is_of;
 use swarmlet_core::diagnosis;
 use swarmlet_core::model::{
-    FileKind, Network, NodeId, NodeState, ProblemKind, Service, StoredFile, Task,
+    FileKind, Network, NodeId, NodeState, ProblemKind, Service, ServiceMode, StoredFile, Task,
 };
 use swarmlet_proto::v1;
 
@@ -49,9 +49,7 @@ async fn remove(client: &Client, removal: &Removal<'_>, args: &StackRmArgs) -> R
     let is_empty = services.is_empty() && networks.is_empty() && files.is_empty();
     ensure!(!is_empty, missing(name));
     if !args.yes {
-        let what = format!(
-            "This removes stack {name} with its services, secrets and history. Volumes are kept."
-        );
+        let what = consequences(name, &services);
         ensure!(
             terminal::allows(&what).await?,
             "not confirmed; stack {name} was not removed"
@@ -87,6 +85,25 @@ async fn remove(client: &Client, removal: &Removal<'_>, args: &StackRmArgs) -> R
         report(file.kind.name(), &file.spec.name, &"removed")?;
     }
     Ok(())
+}
+
+/// Users of Compose type `down` to pause an application, so the question names the command for that.
+fn consequences(stack: &str, services: &[Service]) -> String {
+    let what = format!(
+        "This removes stack {stack} with its services, secrets and history. Volumes are kept."
+    );
+    let replicated = services
+        .iter()
+        .filter(|service| matches!(service.spec.mode, ServiceMode::Replicated { .. }));
+    let stops = Vec::from_iter(replicated.map(|service| format!("{}=0", service.spec.name)));
+    if stops.is_empty() {
+        return what;
+    }
+    format!(
+        "{what}\nYou cannot roll back afterwards. To stop its replicas and keep the history, answer no and run \
+         `swarmlet service scale {}`",
+        stops.join(" ")
+    )
 }
 
 /// Removes a network. Tries again until `patience` ends, because the last tasks may still be leaving the network.
@@ -221,6 +238,14 @@ mod tests {
         let ordered = dependants_first(services.collect());
         let names: Vec<&str> = ordered.iter().map(|one| one.spec.name.as_str()).collect();
         assert_eq!(names, expected);
+    }
+
+    #[test]
+    fn the_question_names_the_command_that_keeps_the_history() {
+        let mut services = ["web", "db", "agent"].map(|name| service(1, name, 1));
+        services[2].spec.mode = ServiceMode::Global {};
+        assert!(consequences("shop", &services).ends_with("`swarmlet service scale web=0 db=0`"));
+        assert!(consequences("shop", &services[2..]).ends_with("Volumes are kept."));
     }
 
     #[test]
