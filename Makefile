@@ -112,7 +112,7 @@ generate: ## Generates the code of the messages, docs/reference/commands.md and 
 
 record-interfaces: ## Lists what the released PROGRAM=PATH offers, in cli/tests/releases/interfaces/RELEASE (RELEASE=NAME).
 	@test -x '$(PROGRAM)' -a -n '$(RELEASE)' || { echo "run make record-interfaces PROGRAM=PATH RELEASE=format-4"; exit 1; }
-	RELEASED_PROGRAM='$(abspath $(PROGRAM))' RELEASE='$(RELEASE)' $(TEST) --test daemons interfaces::record -- --nocapture
+	RELEASED_PROGRAM='$(abspath $(PROGRAM))' RELEASE='$(RELEASE)' $(TEST) --test daemons interfaces::slow_record -- --nocapture
 
 deny:
 	$(CARGO) fetch --locked

@@ -129,7 +129,7 @@ fn a_broken_stack_fails_each_time_and_says_why() {
 }
 
 #[test]
-fn a_failed_migration_runs_again_and_a_rollback_does_not_run_it() {
+fn slow_a_failed_migration_runs_again_and_a_rollback_does_not_run_it() {
     let shop = Shop::new(1);
     let (runs, fixed) = (shop.path("runs"), shop.path("fixed"));
     let write = |version: u32| {
@@ -188,7 +188,7 @@ fn a_failed_migration_runs_again_and_a_rollback_does_not_run_it() {
 }
 
 #[test]
-fn a_deployment_shows_the_output_of_a_long_step() {
+fn slow_a_deployment_shows_the_output_of_a_long_step() {
     let shop = Shop::new(1);
     let step = "pre_start: [{command: ['-c', 'echo adding a column; sleep 9']}]";
     shop.write(
@@ -244,7 +244,7 @@ fn the_log_of_a_service_is_shown_before_a_rollback_removes_it() {
 }
 
 #[test]
-fn the_cluster_rolls_back_without_the_client_and_its_leader() {
+fn slow_the_cluster_rolls_back_without_the_client_and_its_leader() {
     let shop = Shop::new(3);
     let write = |keys: &str, content: &str| {
         let config = format!("configs: {{page: {{content: {content}}}}}");

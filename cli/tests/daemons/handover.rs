@@ -205,7 +205,7 @@ impl Drop for Balancer {
 const RATE: f64 = 5_000.0;
 
 #[test]
-fn twenty_balancers_by_themselves_follow_each_other() {
+fn slow_twenty_balancers_by_themselves_follow_each_other() {
     let server = TcpListener::bind("127.0.0.1:0").unwrap();
     let endpoint = server.local_addr().unwrap();
     for _ in 0..2 {

@@ -21,7 +21,7 @@ use tls::{Page, Root};
 const NAME: &str = "shop.example";
 
 #[test]
-fn an_order_waits_for_all_balancers_and_survives_two_leaders() {
+fn slow_an_order_waits_for_all_balancers_and_survives_two_leaders() {
     let site = Site::new(3, "manager");
     let cluster = &site.cluster;
     site.ok("service create --name=shop --constraint=node.hostname==host1 -p PORT:80 whoami");

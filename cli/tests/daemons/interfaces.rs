@@ -49,7 +49,7 @@ fn a_cluster_offers_what_each_release_offered() {
 
 /// Without variables, this records today's program into a temporary folder.
 #[test]
-fn record() {
+fn slow_record() {
     let scratch = tempfile::tempdir().unwrap();
     let program = std::env::var("RELEASED_PROGRAM");
     let program = Path::new(program.as_deref().unwrap_or(env!("CARGO_BIN_EXE_swarmlet")));

@@ -18,7 +18,7 @@ fn says(output: &Output, part: &str) {
 }
 
 #[test]
-fn a_command_ends_where_nothing_can_come_of_it() {
+fn slow_a_command_ends_where_nothing_can_come_of_it() {
     let cluster = Cluster::new(1);
     cluster.init(0);
     // No node can have a task, or not for now.
@@ -64,7 +64,7 @@ fn a_command_ends_where_nothing_can_come_of_it() {
 }
 
 #[test]
-fn a_command_ends_if_the_runtime_rejects_the_task() {
+fn slow_a_command_ends_if_the_runtime_rejects_the_task() {
     let cluster = Cluster::new(1);
     cluster.init(0);
     let rejected = create(&cluster, "ghost", &["/nowhere/ghost"]);
@@ -148,7 +148,7 @@ configs: {settings: {content: x}}
 }
 
 #[test]
-fn an_update_to_a_constraint_that_no_node_meets_says_so_and_ends() {
+fn slow_an_update_to_a_constraint_that_no_node_meets_says_so_and_ends() {
     let cluster = Cluster::new(1);
     cluster.init(0);
     let created = create(&cluster, "ng", &["--replicas=2", "/bin/sleep", "600"]);
@@ -164,7 +164,7 @@ fn an_update_to_a_constraint_that_no_node_meets_says_so_and_ends() {
 }
 
 #[test]
-fn an_update_of_a_global_service_that_fits_no_node_says_so_and_ends() {
+fn slow_an_update_of_a_global_service_that_fits_no_node_says_so_and_ends() {
     let cluster = Cluster::new(1);
     cluster.init(0);
     let created = create(&cluster, "all", &["--mode=global", "/bin/sleep", "600"]);
@@ -177,7 +177,7 @@ fn an_update_of_a_global_service_that_fits_no_node_says_so_and_ends() {
 
 /// Neither update can pause: the first replaces no task, and the second continues after failures.
 #[test]
-fn an_update_of_a_service_whose_task_crashes_at_once_says_so_and_ends() {
+fn slow_an_update_of_a_service_whose_task_crashes_at_once_says_so_and_ends() {
     let cluster = Cluster::new(1);
     cluster.init(0);
     let script = "echo no database >&2; exit 3";

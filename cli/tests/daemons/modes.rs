@@ -24,7 +24,7 @@ fn tasks(cluster: &Cluster, name: &str) -> Vec<String> {
 }
 
 #[test]
-fn a_global_service_follows_the_nodes() {
+fn slow_a_global_service_follows_the_nodes() {
     let cluster = Cluster::new(3);
     let port = free_port();
     cluster.init(0);

@@ -12,7 +12,7 @@ fn errors(cluster: &Cluster, service: &str) -> Vec<String> {
 }
 
 #[test]
-fn a_port_on_which_nothing_listens_is_shown_with_its_cause() {
+fn slow_a_port_on_which_nothing_listens_is_shown_with_its_cause() {
     let cluster = Cluster::with_workers(1);
     let create = |name: &str, command: &[&str]| {
         let publish = format!("{}:8080", free_port());

@@ -76,7 +76,7 @@ fn running(cluster: &Cluster) -> Vec<String> {
 }
 
 #[test]
-fn updates_and_rollbacks_lose_no_connection() {
+fn slow_updates_and_rollbacks_lose_no_connection() {
     let cluster = Cluster::with_workers(2);
     let port = free_port();
     let publish = format!("{port}:80");

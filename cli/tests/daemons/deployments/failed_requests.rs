@@ -112,7 +112,7 @@ fn slow_an_update_whose_requests_get_no_response_is_paused_and_an_outage() {
 }
 
 #[test]
-fn a_deployment_that_leaves_a_service_failing_exits_with_1_and_is_not_rolled_back() {
+fn slow_a_deployment_that_leaves_a_service_failing_exits_with_1_and_is_not_rolled_back() {
     let (shop, port) = (Shop::new(1), free_port());
     let write = |more: &str| {
         let text = format!(

@@ -203,7 +203,7 @@ fn fewer_than_one_percent_of_healthy_canaries_are_taken_back() {
 }
 
 #[test]
-fn fewer_than_one_percent_of_healthy_switches_are_taken_back() {
+fn slow_fewer_than_one_percent_of_healthy_switches_are_taken_back() {
     check_healthy(STRATEGIES[1]);
 }
 

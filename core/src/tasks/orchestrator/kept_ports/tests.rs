@@ -171,7 +171,7 @@ fn assert_lost(result: Result<(), String>, target: u16) {
 }
 
 #[test]
-fn a_version_that_loses_a_port_fails_each_time_and_replaces_at_most_one_task() {
+fn slow_a_version_that_loses_a_port_fails_each_time_and_replaces_at_most_one_task() {
     use FailureAction::{Pause, Rollback};
     use UpdateOrder::{StartFirst, StopFirst};
     let modes = [
