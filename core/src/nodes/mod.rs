@@ -12,6 +12,7 @@ pub mod liveness;
 pub mod local_start;
 pub mod node_removal;
 pub mod notices;
+pub mod reboot;
 pub mod recovery;
 pub mod rejoin;
 pub mod seats;

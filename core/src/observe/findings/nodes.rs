@@ -9,6 +9,7 @@ use crate::model::{
     self, Availability, Impairment, Node, NodeState, Place, ProblemKind, Role, RuntimeKind,
     Timestamp,
 };
+use crate::reboot::Turn;
 use crate::scheduler::{fencing_advice, is_replaced_writer, possible_writers};
 use crate::state::State;
 use crate::{diagnosis, liveness};
@@ -29,6 +30,7 @@ pub(super) fn find(state: &State) -> Vec<Finding> {
     let mut found = Vec::new();
     for node in nodes {
         found.extend(absent(node).into_iter().chain(network(node)));
+        found.extend(unfinished_reboot(node));
         found.extend(second_writers(state, node));
         found.extend(unfenced_writers(state, node));
         let problems = node.problems.iter();
@@ -78,6 +80,20 @@ pub fn of_problem(at: &Place, problem: &model::Problem) -> Finding {
 pub fn of_full_disks(disks: &FullDisks) -> Finding {
     let found = Problem.of("cluster", disks.what(), &FullDisks::remedy());
     found.posted(DISK, WHOLE_CLUSTER, Some(Timestamp(0)))
+}
+
+/// An interrupted command leaves its host drained.
+fn unfinished_reboot(node: &Node) -> Option<Finding> {
+    Turn::of(node)?;
+    let text = format!(
+        "the reboot of {} is not complete",
+        node.description.hostname
+    );
+    Some(Warning.of(
+        "reboot",
+        text,
+        "if `swarmlet reboot` has stopped, run the same command again",
+    ))
 }
 
 /// A node that was drained, has left or has announced its end is not posted.
