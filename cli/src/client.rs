@@ -507,6 +507,11 @@ pub(crate) fn has_seen_stale() -> bool {
     STALE_SEEN.load(Ordering::Relaxed)
 }
 
+/// Whether a reply since the last call was stale, for a command that discards such replies.
+pub(crate) fn take_stale() -> bool {
+    STALE_SEEN.swap(false, Ordering::Relaxed)
+}
+
 /// Warns that the output or the error of a command may be out of date.
 pub(crate) fn warn_of_stale() {
     if has_seen_stale() {

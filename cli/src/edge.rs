@@ -184,6 +184,9 @@ fn run(cli: Cli) -> Result<ExitCode> {
         }
         Command::Up(args) => return one_thread()?.block_on(commands::up::run(&args, &target)),
         Command::Down(args) => return one_thread()?.block_on(commands::down::run(args, &target)),
+        Command::Reboot(args) => {
+            return one_thread()?.block_on(commands::reboot::run(&args, &target));
+        }
         Command::Context(command) => commands::context::run(command, &target)?,
         Command::Cluster(ClusterCommand::Restore(args)) => restore(&args, &target)?,
         Command::Cluster(command) => one_thread()?

@@ -130,13 +130,14 @@ fn metrics_of_the_balancer_stay() {
 #[test]
 fn the_scenario_has_every_command() {
     /// These change the machine, need other machines, or do not end.
-    const LEFT_OUT: [&str; 10] = [
+    const LEFT_OUT: [&str; 11] = [
         "context use",
         "daemon",
         "demo",
         "down",
         "forward",
         "install",
+        "reboot",
         "selftest",
         "ui",
         "uninstall",

@@ -6,6 +6,7 @@ use clap::Command;
 const EXAMPLES: &[(&str, &str)] = &[
     ("up", "admin@host1 admin@host2 admin@host3"),
     ("down", "admin@host3"),
+    ("reboot", "--if-required"),
     ("init", "--advertise-addr 10.0.0.1"),
     ("join", "--token-file token.txt 10.0.0.1"),
     ("leave", ""),

@@ -10,7 +10,7 @@ const GROUPS: [(&str, &[&str]); 6] = [
     ("Deploy", &["stack", "service", "secret", "config", "volume", "image", "import"]),
     ("Observe", &["ui", "top", "doctor", "events", "stats", "route", "certificate", "inspect"]),
     ("Debug", &["exec", "run", "cp", "forward", "task", "selftest"]),
-    ("Cluster", &["up", "down", "node", "cluster", "network", "context", "join-token"]),
+    ("Cluster", &["up", "down", "reboot", "node", "cluster", "network", "context", "join-token"]),
     ("This host", &["install", "uninstall", "init", "join", "leave", "info", "lb", "daemon"]),
     ("Other", &["demo", "completion"]),
 ];

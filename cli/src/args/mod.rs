@@ -83,7 +83,7 @@ pub(crate) use plan::DryRunFlags;
 pub(crate) use printed::{
     InspectArgs, InspectFlags, ListFlags, ObjectType, OutputFormat, TaskListFlags,
 };
-pub(crate) use remote::{ContextCommand, DownArgs, UpArgs};
+pub(crate) use remote::{ContextCommand, DownArgs, RebootArgs, UpArgs};
 pub(crate) use route::{RouteCommand, RouteLogsArgs};
 pub(crate) use run::RunArgs;
 pub(crate) use selftest::SelftestArgs;
@@ -196,6 +196,11 @@ pub(crate) enum Command {
     ///
     /// To remove only an application, as with `docker compose down`, use `stack rm`.
     Down(DownArgs),
+    /// Drain and reboot hosts, one at a time
+    ///
+    /// Prints a plan, and asks. The next host goes down only after all replicas are healthy again. After a failure or an
+    /// interruption, repeat the command: it continues, and reboots no host twice.
+    Reboot(RebootArgs),
     #[cfg(target_os = "linux")]
     #[command(flatten)]
     Host(host::HostCommand),

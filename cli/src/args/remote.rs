@@ -1,11 +1,13 @@
-//! `up`, `down`, `context`: clusters on other machines.
+//! `up`, `down`, `reboot`, `context`: clusters on other machines.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use swarmlet_core::model::Cidr;
 
 use crate::remote::SshHost;
+use crate::values::duration;
 
 /// `swarmlet up`.
 #[derive(Debug, Args)]
@@ -57,6 +59,35 @@ pub(crate) struct DownArgs {
     /// Hosts to remove swarmlet from [default: all hosts that `swarmlet up` has saved]
     #[arg(value_name = "[USER@]HOST[:PORT]")]
     pub(crate) hosts: Vec<SshHost>,
+    /// Do not ask for confirmation
+    #[arg(short, long)]
+    pub(crate) yes: bool,
+}
+
+/// `swarmlet reboot`.
+#[derive(Debug, Args)]
+pub(crate) struct RebootArgs {
+    /// Hosts to reboot [default: the hosts that `swarmlet context show` lists]
+    #[arg(value_name = "[USER@]HOST[:PORT]")]
+    pub(crate) hosts: Vec<SshHost>,
+    /// Shell command to run as root on each drained host
+    ///
+    /// It has no terminal and no input. After an interruption, it may run twice.
+    #[arg(long, value_name = "COMMAND", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    pub(crate) run: Option<String>,
+    /// Reboot only hosts whose updates require it
+    ///
+    /// With --run, every host is drained, and is checked after the command.
+    #[arg(long)]
+    pub(crate) if_required: bool,
+    /// Time for an external load balancer to notice a change
+    ///
+    /// It applies after each drain, and after each return of a host. Without such a balancer, use 0s.
+    #[arg(long, value_name = "DURATION", default_value = "1m", value_parser = duration)]
+    pub(crate) balancer_delay: Duration,
+    /// Maximum time for each drain, boot and recovery
+    #[arg(long, value_name = "DURATION", default_value = "15m", value_parser = duration)]
+    pub(crate) timeout: Duration,
     /// Do not ask for confirmation
     #[arg(short, long)]
     pub(crate) yes: bool,

@@ -267,7 +267,7 @@ pub(super) async fn only_on(nodes: &[&str], rest: Rest, client: &Client) -> Resu
     Ok(lines)
 }
 
-fn unnamed_data(task: &Task, node: &Node) -> Vec<String> {
+pub(super) fn unnamed_data(task: &Task, node: &Node) -> Vec<String> {
     let (name, host) = (task.name(), &node.description.hostname);
     let lost = inner_volumes::unnamed_paths(task, node).into_iter().map(|path| {
         let path = printable(path);

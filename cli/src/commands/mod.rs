@@ -36,6 +36,7 @@ mod plan;
 pub(crate) mod project;
 mod promote;
 mod rebalance;
+pub(crate) mod reboot;
 mod registry_auth;
 pub(crate) mod role;
 pub(crate) mod route;

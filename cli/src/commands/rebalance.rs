@@ -8,7 +8,7 @@ use swarmlet_proto::v1;
 use swarmlet_proto::v1::planned_change::Change;
 
 use super::{Failures, plan, project};
-use crate::args::RebalanceArgs;
+use crate::args::{RebalanceArgs, WaitFlags};
 use crate::client::{Client, call};
 use crate::output::print;
 use crate::progress::{self, Awaited};
@@ -32,16 +32,27 @@ pub(super) async fn rebalance(args: &RebalanceArgs, client: &Client) -> Result<E
         };
         names.extend(all.into_iter().map(|service| service.id.to_string()));
     }
-    let requests = names
-        .into_iter()
-        .map(|id| v1::RebalanceServiceRequest { id });
     if args.plan.dry_run {
+        let requests = names
+            .into_iter()
+            .map(|id| v1::RebalanceServiceRequest { id });
         let changes = requests.map(Change::RebalanceService).collect();
         return plan::show(changes, &args.plan, client).await;
     }
+    move_tasks(names, &args.wait, client).await?;
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Rebalances the services with these names or IDs.
+pub(super) async fn move_tasks(
+    names: Vec<String>,
+    wait: &WaitFlags,
+    client: &Client,
+) -> Result<()> {
     let mut moving = Vec::new();
     let mut failures = Failures::default();
-    for request in requests {
+    for id in names {
+        let request = v1::RebalanceServiceRequest { id };
         match call(client.control().rebalance_service(request)).await {
             Ok(answer) if answer.moves == 0 => print(&format!("{} is balanced\n", answer.name))?,
             Ok(answer) => {
@@ -55,9 +66,8 @@ pub(super) async fn rebalance(args: &RebalanceArgs, client: &Client) -> Result<E
             Err(error) => failures.note(&error),
         }
     }
-    if !args.wait.detach && !moving.is_empty() {
-        progress::follow(client, &moving, &args.wait).await?;
+    if !wait.detach && !moving.is_empty() {
+        progress::follow(client, &moving, wait).await?;
     }
-    failures.result()?;
-    Ok(ExitCode::SUCCESS)
+    failures.result()
 }

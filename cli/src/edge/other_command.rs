@@ -111,13 +111,14 @@ const INSTEAD: &[(&str, &[&str], &str)] = &[
 ];
 
 /// Commands and flags that are never suggested to a user who has typed something else.
-pub(super) const DELETING: [&str; 7] = [
+pub(super) const DELETING: [&str; 8] = [
     "rm",
     "remove",
     "down",
     "prune",
     "--prune",
     "leave",
+    "reboot",
     "uninstall",
 ];
 

@@ -1,4 +1,4 @@
-# Runs on a host as root, for `up`, `down` and `doctor`. Each line of the input is a task. The output of a
+# Runs on a host as root, for `up`, `down`, `reboot` and `doctor`. Each line of the input is a task. The output of a
 # task ends with a line "done CODE". When the connection breaks, the input ends, and so does this script.
 #
 # Login shells differ in how they read single quotes and backslashes, so this text has none.
@@ -16,6 +16,8 @@ SWARMLET_SOCKET=${socket:-${SWARMLET_SOCKET:-/run/swarmlet/swarmlet.sock}}
 export SWARMLET_SOCKET
 program=$(command -v swarmlet) || program=
 copy=
+# Held while the command of `reboot --run` runs.
+lock=/run/swarmlet-reboot.lock
 
 clean() {
     [ -z "$copy" ] || rm -f "$copy"
@@ -111,6 +113,37 @@ uninstall() {
     rm -f "$own".up-*
 }
 
+boot() {
+    # A login script may have left a line open.
+    echo
+    echo "boot-id $(cat /proc/sys/kernel/random/boot_id)"
+    [ ! -e "$lock" ] || flock -n "$lock" true || echo "busy yes"
+    echo "reboot-required $(reboot_required)"
+    ! systemctl --quiet is-enabled swarmlet 2>/dev/null || echo "enabled yes"
+    info
+}
+
+# Runs a command of the user. It writes to a file, so that a broken connection does not end a package manager halfway.
+execute() {
+    copy=$(mktemp) || return
+    DEBIAN_FRONTEND=noninteractive flock -o "$lock" sh -c "$(printf %b "$1")" >>"$copy" 2>&1 &
+    child=$!
+    tail -n +1 -f --pid "$child" "$copy" | sed -u "s/^/output: /"
+    wait "$child"
+    status=$?
+    clean
+    echo
+    echo "exit code $status"
+    return "$status"
+}
+
+# Ends the boot with this ID, so a late or repeated order does nothing.
+end_boot() {
+    [ "$(cat /proc/sys/kernel/random/boot_id)" = "$1" ] || return 0
+    # The shutdown may kill the command.
+    flock -o -w 5 "$lock" reboot || [ $? -gt 128 ] || [ "$(systemctl is-system-running 2>/dev/null)" = stopping ]
+}
+
 while read -r task words; do
     # After a broken transfer, the rest of the program would be read as tasks.
     case $task in
@@ -128,6 +161,9 @@ while read -r task words; do
         join) join $words ;;
         leave) "$program" leave $words ;;
         uninstall) uninstall ;;
+        boot) boot ;;
+        execute) execute "$words" ;;
+        reboot) end_boot "$words" ;;
         *) echo "unknown task $task" && false ;;
         esac 2>&1 </dev/null
         ;;

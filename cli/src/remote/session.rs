@@ -1,4 +1,4 @@
-//! A connection to a host on which `swarmlet up` and `swarmlet down` work.
+//! A connection to a host on which `up`, `down` and `reboot` work.
 //!
 //! One `ssh` process runs one script ([`SCRIPT`]) for all tasks of a host. If the connection breaks, the script ends
 //! after its current task, and removes what it has not installed.
@@ -10,7 +10,8 @@ use super::failure::Failure;
 use super::ssh::{AS_ROOT, Running};
 use crate::waiting::Wait;
 
-pub(super) const SCRIPT: &str = include_str!("host.sh");
+pub(super) const SCRIPT: &str =
+    concat!(include_str!("reboot_required.sh"), include_str!("host.sh"));
 
 /// Maximum length of the output of a task.
 const OUTPUT: usize = 1 << 20;
@@ -115,6 +116,14 @@ impl Session {
                     text,
                     succeeded: code == "0",
                 });
+            }
+            if let Some(output) = line.strip_prefix("output: ") {
+                // Progress bars redraw their line.
+                eprintln!(
+                    "  {}",
+                    output.trim_end().rsplit('\r').next().unwrap_or_default()
+                );
+                continue;
             }
             if super::Greeting::parse(&line).is_some() {
                 return Err(Failure::new(

@@ -90,6 +90,12 @@ const PAGES: &[(&str, Example)] = &[
         DoesNotRun("needs Docker Swarm: `moving_in` follows the page"),
     ),
     (
+        "docs/guides/reboot.md",
+        DoesNotRun(
+            "needs hosts that can reboot: `postgres_ha::reboot` and `make test-machines` run it",
+        ),
+    ),
+    (
         "docs/guides/selftest.md",
         DoesNotRun("takes a minute: `selftest` runs it on sound hosts, and with planted faults"),
     ),

@@ -3,6 +3,7 @@
 use std::fs;
 use std::net::{SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use swarmlet_core::diagnosis::{DiskSpace, is_full};
 use swarmlet_core::model::DiskUser;
@@ -19,6 +20,12 @@ const DESCRIPTORS: u64 = 65_536;
 
 /// The engine's default directory for images and containers.
 const ENGINE_STORAGE: &str = "/var/lib/docker";
+
+/// `reboot --if-required` uses the same script, which also works on hosts with an older release.
+const REBOOT_REQUIRED: &str = concat!(
+    include_str!("../../remote/reboot_required.sh"),
+    "reboot_required"
+);
 
 /// Runs all checks of the machine. A running daemon already uses its own ports, so these
 /// are not checked then.
@@ -39,6 +46,7 @@ pub(super) fn look(case: &Case, daemon_runs: bool) -> Vec<Finding> {
     findings.push(control_groups(Path::new("/sys/fs/cgroup")));
     findings.push(time_service(Path::new("/")));
     findings.extend(kernel());
+    findings.extend(required_reboot());
     let stored = &case.settings.stored;
     let swarm = DockerSwarm::find(stored.docker_host.as_deref());
     findings.extend(swarm.as_ref().map(docker_swarm));
@@ -330,6 +338,16 @@ fn port(subject: &'static str, address: SocketAddr, flag: &str) -> Finding {
             ),
         ),
     }
+}
+
+fn required_reboot() -> Option<Finding> {
+    let output = Command::new("sh")
+        .args(["-c", REBOOT_REQUIRED])
+        .output()
+        .ok()?;
+    let remedy = "on your computer, run `swarmlet reboot --if-required`";
+    (output.stdout == b"yes\n")
+        .then(|| Finding::warning("reboot", "installed updates require a reboot", remedy))
 }
 
 #[cfg(test)]
