@@ -39,8 +39,16 @@ impl<'a> Laptop<'a> {
     ///
     /// If a server does not answer.
     pub fn new(host: &'a Host, servers: &[&Host]) -> Result<Self> {
+        let laptop = Self::without_servers(host, servers.first().context("no server")?)?;
+        for server in servers {
+            laptop.start_server(server, &[])?;
+        }
+        Ok(laptop)
+    }
+
+    pub(crate) fn without_servers(host: &'a Host, first: &Host) -> Result<Self> {
         let top = host.namespace().directory();
-        let first = servers.first().context("no server")?.address();
+        let first = first.address();
         let laptop = Self {
             host,
             home: top.join("home"),
@@ -61,26 +69,31 @@ impl<'a> Laptop<'a> {
         fs::write(laptop.home.join("ssh"), SSH)?;
         fs::set_permissions(laptop.home.join("ssh"), Permissions::from_mode(0o755))?;
         laptop.done("ssh-keygen -q -t ed25519 -N '' -f ~/key")?;
-        let (home, path) = (laptop.home.display(), std::env::var("PATH")?);
-        for server in servers {
-            let variables = format!(
-                "-oSetEnv=PATH={}:{path} SWARMLET_SOCKET={} DOCKER_HOST=unix://{}",
-                programs.display(),
-                server.socket().display(),
-                server.engine().socket().display()
-            );
-            let settings = format!(
-                "-D -e -f /dev/null -oUsePAM=no -oPidFile=none -oStrictModes=no -oPasswordAuthentication=no \
-                 -oHostKey={home}/key -oAuthorizedKeysFile={home}/key.pub"
-            );
-            let words: Vec<&str> = settings.split(' ').chain([variables.as_str()]).collect();
-            server.spawn("sshd", "/usr/sbin/sshd", &words)?;
-            let login = format!("ssh root@{} true", server.address());
-            wait_until(Duration::from_secs(30), "an SSH server", || {
-                laptop.done(&login).map(Some)
-            })?;
-        }
         Ok(laptop)
+    }
+
+    /// `wrapper` is a command that runs the server.
+    pub(crate) fn start_server(&self, server: &Host, wrapper: &[&str]) -> Result<()> {
+        let (home, path) = (self.home.display(), std::env::var("PATH")?);
+        let variables = format!(
+            "-oSetEnv=PATH={home}/of-servers:{path} SWARMLET_SOCKET={} DOCKER_HOST=unix://{}",
+            server.socket().display(),
+            server.engine().socket().display()
+        );
+        let settings = format!(
+            "-D -e -f /dev/null -oUsePAM=no -oPidFile=none -oStrictModes=no -oPasswordAuthentication=no \
+                 -oHostKey={home}/key -oAuthorizedKeysFile={home}/key.pub"
+        );
+        let words: Vec<&str> = settings.split(' ').chain([variables.as_str()]).collect();
+        server.spawn(
+            "sshd",
+            "env",
+            &[wrapper, &["/usr/sbin/sshd"], &words].concat(),
+        )?;
+        let login = format!("ssh root@{} true", server.address());
+        wait_until(Duration::from_secs(30), "an SSH server", || {
+            self.done(&login).map(|_| Some(()))
+        })
     }
 
     /// Writes a file of the project, in whose directory commands run.

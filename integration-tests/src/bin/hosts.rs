@@ -5,12 +5,15 @@
 //! `SWARMLET_TEST_DOCKER_HOST` contains the address of the host's engine. Without a command,
 //! prints how to enter the hosts, and removes them when Enter is pressed or standard input
 //! ends. Needs root and a built workspace.
+//!
+//! With `--reboots` instead of a command, the last host is a laptop with SSH access to the others, on which
+//! `swarmlet reboot` works.
 
 use std::process::ExitCode;
-use std::{env, io};
+use std::{env, io, thread, time::Duration};
 
 use anyhow::{Context, Result};
-use swarmlet_integration_tests::{Hosts, Image, swarmlet_binary};
+use swarmlet_integration_tests::{Hosts, Image, Reboots, swarmlet_binary};
 
 fn main() -> Result<ExitCode> {
     let mut arguments = env::args().skip(1);
@@ -20,6 +23,7 @@ fn main() -> Result<ExitCode> {
         .context("usage: hosts [COUNT [COMMAND [ARGUMENT]...]]")?;
     let hosts = Hosts::start(count, &Image::whoami()?)?;
     match arguments.next() {
+        Some(flag) if flag == "--reboots" => serve_reboots(&hosts),
         Some(program) => run(&hosts, &program, arguments),
         None => wait(&hosts),
     }
@@ -41,6 +45,24 @@ fn run(hosts: &Hosts, program: &str, arguments: impl Iterator<Item = String>) ->
         .with_context(|| format!("cannot run {program}"))?;
     let code = status.code().and_then(|code| u8::try_from(code).ok());
     Ok(code.map_or(ExitCode::FAILURE, ExitCode::from))
+}
+
+fn serve_reboots(hosts: &Hosts) -> Result<ExitCode> {
+    let reboots = Reboots::new(hosts)?;
+    eprintln!(
+        "On the last host, put {} first in PATH.",
+        reboots.laptop.done("printf %s ~")?.trim()
+    );
+    thread::scope(|scope| {
+        let user = scope.spawn(|| wait(hosts));
+        while !user.is_finished() {
+            if let Err(error) = reboots.serve() {
+                eprintln!("cannot reboot: {error:#}");
+            }
+            thread::sleep(Duration::from_millis(200));
+        }
+        user.join().ok().context("the thread has panicked")?
+    })
 }
 
 fn wait(hosts: &Hosts) -> Result<ExitCode> {

@@ -89,18 +89,26 @@ impl<'a> Machine<'a> {
             .map(drop)
     }
 
+    /// How often the machine has booted.
+    ///
+    /// # Errors
+    ///
+    /// If its console cannot be read.
+    pub fn boots(&self) -> Result<usize> {
+        rack::boots(self.laptop.directory(), self.number)
+    }
+
     /// Shuts the machine down in order, and waits until it has booted again.
     ///
     /// # Errors
     ///
     /// If the machine does not come back, or a unit fails.
     pub fn reboot(&self) -> Result<()> {
-        let boots = || rack::boots(self.laptop.directory(), self.number);
-        let before = boots()?;
+        let before = self.boots()?;
         // The delay lets `ssh` end first.
         self.done("systemd-run --quiet --on-active=2 systemctl reboot")?;
         wait_until(LIMIT, &format!("a boot of {}", self.name()), || {
-            Ok((boots()? > before).then_some(()))
+            Ok((self.boots()? > before).then_some(()))
         })?;
         self.wait_for_units()
     }

@@ -5,6 +5,7 @@ mod clients;
 pub(crate) mod database;
 mod failover;
 mod moving_in;
+mod reboot;
 mod repair;
 mod soak;
 

@@ -6,7 +6,10 @@ use swarmlet_integration_tests::machines::{Laptop, Machine, eventually};
 use crate::{release::Release, shop};
 
 pub(crate) fn starts_with_the_previous_release(laptop: &Laptop) -> Result<()> {
-    let release = Release::previous(laptop)?;
+    start(laptop, &Release::previous(laptop)?)
+}
+
+pub(crate) fn start(laptop: &Laptop, release: &Release<'_>) -> Result<()> {
     let [installed, packaged] = laptop.machines();
     release.install_package(packaged)?;
     // By hand, because `up` has no flag for the delay: a busy emulator is silent for longer than a lost host.
@@ -16,7 +19,7 @@ pub(crate) fn starts_with_the_previous_release(laptop: &Laptop) -> Result<()> {
          swarmlet init --advertise-addr {} --node-replace-delay 20m",
         installed.address()
     ))?;
-    up(laptop, &release, "")
+    up(laptop, release, "")
 }
 
 /// machine1 has no swarmlet, and machine2 has the package without a node.

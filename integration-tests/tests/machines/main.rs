@@ -10,6 +10,7 @@
 //! | `SWARMLET_MACHINES_STEPS` | the names of the steps to run, separated by spaces; by default, all |
 //! | `SWARMLET_MACHINES_ARM64` | a program for arm64; machine1 then has that processor, and [`ARM64_STEPS`] run |
 
+mod chores;
 mod cluster;
 mod release;
 mod selftest;
@@ -36,6 +37,8 @@ const STEPS: &[Step] = &[
     ("doctor", cluster::has_no_problem),
     ("reboot", cluster::survives_reboots),
     ("volume", volume::is_restored_and_moved),
+    ("patch", chores::hosts_are_patched),
+    ("nfs", chores::nfs_is_backed_up_live),
     ("down", cluster::is_removed),
     ("up", cluster::starts_with_this_release),
     ("jumbo", selftest::passes_with_jumbo_frames),

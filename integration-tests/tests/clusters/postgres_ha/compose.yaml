@@ -15,5 +15,18 @@ services:
     volumes: ["${JOURNALS}:/journals"]
     deploy: {mode: global}
 
+  web:
+    profiles: [web]
+    image: postgres-ha
+    init: true
+    command: python3 /web.py
+    configs: [web.py]
+    secrets: [db_password]
+    environment:
+      DATABASE_URL: 'postgres://app:{{secret "db_password" | urlquery}}@db/app'
+    ports: ["8000:8000"]
+    deploy: {replicas: 3}
+
 configs:
+  web.py: {file: ./web.py}
   writer.py: {file: ./writer.py}

@@ -179,7 +179,7 @@ impl Database {
         let journals = journals.display();
         self.type_in(&format!(
             r#"cp -r '{CRATE}/../docs/examples/postgres-ha' .
-            for file in compose.yaml writer.py; do cp '{CRATE}/tests/clusters/postgres_ha/'$file .; done
+            for file in compose.yaml writer.py web.py; do cp '{CRATE}/tests/clusters/postgres_ha/'$file .; done
             sed -i 's/build: image/image: postgres-ha/' postgres-ha/compose.yaml
             echo "the app's p@ss" >postgres-ha/password.txt
             echo "the admin's p@ss" >postgres-ha/admin-password.txt
