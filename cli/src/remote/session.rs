@@ -141,7 +141,8 @@ impl Session {
 /// What a host does during a task of its script. The text continues "Waiting for HOST to".
 fn activity(task: &str) -> &'static str {
     match task {
-        "facts" | "info" | "version" => "report its state",
+        "facts" | "info" | "version" | "boot" => "report its state",
+        "reboot" => "shut down",
         "doctor" => "run its checks",
         "engine" => "install Docker",
         "install" => "install swarmlet",
