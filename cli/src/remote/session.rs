@@ -118,6 +118,7 @@ impl Session {
                 });
             }
             if let Some(output) = line.strip_prefix("output: ") {
+                let output = output.replace('\t', " ");
                 // Progress bars redraw their line.
                 eprintln!(
                     "  {}",

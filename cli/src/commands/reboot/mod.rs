@@ -14,7 +14,7 @@ use anyhow::{Result, anyhow, bail, ensure};
 use futures_util::future::join_all;
 use ring::rand::{SystemRandom, generate};
 use swarmlet_core::model::{Node, NodeId, NodeSpec};
-use swarmlet_core::reboot::{Obstacle, Phase, RebootOptions, Run, Step, Turn};
+use swarmlet_core::reboot::{Obstacle, Phase, RebootError, RebootOptions, Run, Step, Turn};
 use swarmlet_proto::v1;
 use tokio::time::{Instant, sleep};
 
@@ -97,9 +97,11 @@ pub(crate) async fn run(args: &RebootArgs, target: &Target) -> Result<ExitCode> 
         return Ok(ExitCode::FAILURE);
     }
     if let Err(error) = carry_out(&mut run, &hosts, &mut connection, args).await {
-        eprintln!(
-            "Stopped. A drained host stays drained until you repeat this command, which reboots no host twice."
-        );
+        if !error.is::<RebootError>() {
+            eprintln!(
+                "Stopped. A drained host stays drained until you repeat this command, which reboots no host twice."
+            );
+        }
         return Err(error);
     }
     let rebooted: Vec<_> = run
@@ -228,7 +230,7 @@ async fn carry_out(
             Err(error) => Some(Delay::of_cluster(&error)),
             Ok((view, client)) => match run.next(&view, started_at.after(started.elapsed()))? {
                 Step::Finish => return Ok(()),
-                Step::Wait(_, obstacle) => Some(Delay::of_obstacle(&obstacle)),
+                Step::Wait(obstacle) => Some(Delay::of_obstacle(&obstacle)),
                 Step::Inspect(id) => match host::inspect(&hosts[&id].ssh).await {
                     Ok(host) => {
                         ensure!(

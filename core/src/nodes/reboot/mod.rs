@@ -108,7 +108,7 @@ pub enum Step {
     /// Reboot the host if it has this boot ID.
     Reboot(NodeId, String),
     /// Look at the cluster again after a pause.
-    Wait(NodeId, Obstacle),
+    Wait(Obstacle),
     /// Rebalance these services.
     Rebalance(Vec<ServiceId>),
     /// Exit with success.

@@ -137,13 +137,17 @@ pub(super) fn before_shutdown(view: &ClusterView, node: &Node, turn: &Turn) -> O
 /// What keeps a node's turn from ending.
 pub(super) fn after_boot(view: &ClusterView, node: &Node, turn: &Turn) -> Option<Obstacle> {
     let state = &view.state;
-    let is_new = |task: &Task| !turn.processes.contains(&replicas::fingerprint(task));
+    let is_back = |task: &Task| {
+        let must_listen = task.is_live() && turn.listening.contains(&task.service_name);
+        !turn.processes.contains(&replicas::fingerprint(task))
+            && (!must_listen || replicas::listens(task))
+    };
     of_node(view, node).or_else(|| {
         expected(state, turn).find_map(|(service, count)| {
             let all = replicas::of(state, service);
             let (back, down): (Vec<_>, Vec<_>) = all
                 .iter()
-                .partition(|replica| replica.healthy.is_some_and(is_new));
+                .partition(|replica| replica.healthy.is_some_and(is_back));
             if back.len() < count {
                 return Some(unhealthy(
                     service,

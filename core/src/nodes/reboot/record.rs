@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::Duration;
 
-use super::{RebootError, hostname, is_drained};
+use super::{RebootError, hostname, is_drained, replicas};
 use crate::model::{Availability, Node, NodeId, Timestamp};
 use crate::random::tie;
 use crate::state::State;
@@ -63,6 +63,8 @@ pub struct Turn {
     pub(super) boot_id: String,
     /// The number of healthy replicas before the drain, by service name.
     pub(super) healthy: BTreeMap<String, usize>,
+    /// The services whose replicas all had an open port. Without a health check, nothing else shows a slow start.
+    pub(super) listening: BTreeSet<String>,
     /// Fingerprints of the containers that the reboot ends.
     pub(super) processes: BTreeSet<u64>,
 }
@@ -81,7 +83,22 @@ impl Turn {
             run,
             boot_id: String::new(),
             healthy: BTreeMap::new(),
+            listening: BTreeSet::new(),
             processes: BTreeSet::new(),
+        }
+    }
+
+    /// Records what must be healthy again at the end.
+    pub(super) fn draining(
+        run: u64,
+        availability: Availability,
+        state: &State,
+        now: Timestamp,
+    ) -> Self {
+        Self {
+            healthy: replicas::baseline(state, now),
+            listening: replicas::listening_services(state),
+            ..Self::new(run, Phase::Draining, availability, now)
         }
     }
 
@@ -101,7 +118,9 @@ impl Turn {
         );
         value("boot=")?.clone_into(&mut turn.boot_id);
         for word in words {
-            if let Some((service, count)) = word.split_once(':') {
+            if let Some(service) = word.strip_suffix(":listens") {
+                turn.listening.insert(service.to_owned());
+            } else if let Some((service, count)) = word.split_once(':') {
                 turn.healthy.insert(service.to_owned(), count.parse().ok()?);
             } else {
                 turn.processes.insert(word.parse().ok()?);
@@ -150,6 +169,9 @@ impl fmt::Display for Turn {
         )?;
         for (service, count) in &self.healthy {
             write!(f, " {service}:{count}")?;
+        }
+        for service in &self.listening {
+            write!(f, " {service}:listens")?;
         }
         self.processes
             .iter()

@@ -94,6 +94,23 @@ pub(super) fn baseline(state: &State, now: Timestamp) -> BTreeMap<String, usize>
     counts.filter(|(_, count)| *count > 0).collect()
 }
 
+pub(super) fn listening_services(state: &State) -> BTreeSet<String> {
+    let all_listen = |service: &&Service| {
+        state
+            .tasks_of(&service.id)
+            .filter(|task| serves(state, task))
+            .all(listens)
+    };
+    services(state)
+        .filter(all_listen)
+        .map(|service| service.spec.name.clone())
+        .collect()
+}
+
+pub(super) fn listens(task: &Task) -> bool {
+    task.listens() || task.answering_targets().next().is_some()
+}
+
 /// The services that are worth a rebalance. That of a broken service would fail.
 pub(super) fn complete_services(state: &State) -> Vec<ServiceId> {
     let is_complete = |service: &&Service| {

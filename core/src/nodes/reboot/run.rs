@@ -209,8 +209,7 @@ impl Run {
         let host = self.host(node)?;
         let mut availability = node.spec.availability;
         if turn.has_expired(self.started_at) {
-            turn = Turn::new(self.id, Phase::Draining, turn.availability, now);
-            turn.healthy = replicas::baseline(state, now);
+            turn = Turn::draining(self.id, turn.availability, state, now);
         } else if turn.phase == Phase::Rebooting
             && turn.boot_id == host.boot_id
             && !is_drained(state, node)
@@ -257,8 +256,7 @@ impl Run {
         if before_drain(view, node).is_some() || self.pending().all(|other| other != host) {
             return without_label(node, TURN_LABEL);
         }
-        let mut turn = Turn::new(self.id, Phase::Draining, node.spec.availability, now);
-        turn.healthy = replicas::baseline(&view.state, now);
+        let turn = Turn::draining(self.id, node.spec.availability, &view.state, now);
         let availability = if is_single_node(&view.state) {
             turn.availability
         } else {
@@ -317,7 +315,7 @@ impl Run {
 
     fn restore(&self, view: &ClusterView, node: &Node, mut turn: Turn) -> Step {
         if let Some(obstacle) = obstacle::of_node(view, node) {
-            return Step::Wait(node.id.clone(), obstacle);
+            return Step::Wait(obstacle);
         }
         turn.phase = Phase::Recovering;
         if node.spec.availability != Availability::Drain {
@@ -334,7 +332,6 @@ impl Run {
         timers: &mut TurnTimers,
         now: Timestamp,
     ) -> Step {
-        let wait = |obstacle| Step::Wait(node.id.clone(), obstacle);
         let restored_at = *timers.restored_at.get_or_insert(now);
         let (was_paused, present) = (
             turn.availability == Availability::Pause,
@@ -349,14 +346,14 @@ impl Run {
             {
                 return self.update(node, Some(turn), Availability::Active);
             }
-            return wait(obstacle);
+            return Step::Wait(obstacle);
         }
         if now < timers.healthy_since.get_or_insert(now).after(SETTLING_TIME) {
-            return wait(Obstacle::Settling);
+            return Step::Wait(Obstacle::Settling);
         }
         // Otherwise a balancer could lose the next host before it uses this one again.
         if self.pending().next().is_some() && now < restored_at.after(self.options.balancer_delay) {
-            return wait(Obstacle::Balancers);
+            return Step::Wait(Obstacle::Balancers);
         }
         timers.is_ending = true;
         self.update(
@@ -373,7 +370,7 @@ impl Run {
     /// `None` if there is no obstacle, and the host has just said that it is idle.
     fn delay(&self, host: &BootFacts, obstacle: Option<Obstacle>) -> Option<Step> {
         if let Some(obstacle) = obstacle {
-            return Some(Step::Wait(host.node.clone(), obstacle));
+            return Some(Step::Wait(obstacle));
         }
         let is_idle = self.inspected.as_ref() == Some(&host.node) && !host.is_busy;
         (!is_idle).then(|| self.await_host(host, Obstacle::Command))
@@ -381,7 +378,7 @@ impl Run {
 
     fn await_host(&self, host: &BootFacts, obstacle: Obstacle) -> Step {
         if self.inspected.as_ref() == Some(&host.node) {
-            Step::Wait(host.node.clone(), obstacle)
+            Step::Wait(obstacle)
         } else {
             Step::Inspect(host.node.clone())
         }

@@ -12,11 +12,13 @@ use crate::testing::{World, node_id, observed, spec, volume};
 
 const TICK: Duration = Duration::from_secs(2);
 
-/// Ticks from the order to reboot: to the shutdown, to the boot, to the node's session, and to its reports.
+/// Ticks from the order to reboot: to the shutdown, to the boot, to the node's session, to its reports, and to
+/// the open port of `store`, which has no health check.
 const OFF: u32 = 2;
 const BOOTED: u32 = 6;
 const READY: u32 = 7;
-const REPORTED: u32 = 14;
+const REPORTED: u32 = 12;
+const LISTENING: u32 = 18;
 
 #[derive(Default)]
 pub(super) struct SimulatedHost {
@@ -38,7 +40,7 @@ pub(super) struct Simulation {
     pub(super) hosts: BTreeMap<NodeId, SimulatedHost>,
     pub(super) options: RebootOptions,
     managers: Vec<NodeId>,
-    /// The containers that really run.
+    /// The containers that really serve.
     running: BTreeSet<TaskId>,
     primary: Option<TaskId>,
     random: Random,
@@ -69,7 +71,9 @@ impl Simulation {
         db.primary.command = Some("is-primary".to_owned());
         let mut agent = spec("agent", 1);
         agent.mode = ModeKind::Global.initial();
-        for (number, service) in (1..).zip([spec("web", 2), store, db, agent]) {
+        // The wait for new tasks of `db` and `agent` would hide an outdated report of `store`.
+        let last = if seed % 5 == 4 { 2 } else { 4 };
+        for (number, service) in (1..=last).zip([spec("web", 2), store, db, agent]) {
             world.create(number, service);
         }
         let mut simulation = Self {
@@ -270,7 +274,8 @@ impl Simulation {
             }
             return;
         }
-        self.running.insert(task.id.clone());
+        let listens = task.service_name != "store" || !host.is_off_before(LISTENING);
+        self.running.extend(listens.then(|| task.id.clone()));
         if task.service_name == "db"
             && self
                 .primary
@@ -287,6 +292,7 @@ impl Simulation {
         let mut status = Box::new(observed(task, TaskState::Running));
         status.container = Some(ContainerStatus {
             restarts: host.boots,
+            listening: Vec::from_iter(listens.then_some(80)),
             primary_claim: Some(claim),
             ..ContainerStatus::default()
         });
@@ -377,7 +383,7 @@ fn interrupted_and_concurrent_runs_reboot_each_host_once_and_one_at_a_time() {
 }
 
 #[test]
-fn a_run_continues_after_an_interruption_at_any_step() {
+fn slow_a_run_continues_after_an_interruption_at_any_step() {
     for steps in 1.. {
         let mut simulation = Simulation::new(3, 3, 1);
         let mut run = simulation.start().unwrap();

@@ -108,7 +108,7 @@ fn a_replica_that_fails_after_the_drain_delays_the_reboot() {
     let mut run = simulation.start().unwrap();
     simulation
         .play_until(&mut run, |step| {
-            matches!(step, Step::Wait(_, Obstacle::Replica { .. }))
+            matches!(step, Step::Wait(Obstacle::Replica { .. }))
         })
         .unwrap();
     assert_eq!(simulation.boots(), [0, 1]);
