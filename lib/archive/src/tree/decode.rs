@@ -1,7 +1,7 @@
 //! Reads the headers of entries in the formats ustar, pax and GNU. Every length in the input has a limit.
 
 use std::collections::BTreeMap;
-use std::io::{self, Read};
+use std::io::{self, Read, Write};
 use std::ops::Range;
 use std::str::FromStr;
 
@@ -12,6 +12,7 @@ use super::entry::{
     padding, stored, whole,
 };
 use super::holes::MAX_EXTENTS;
+use super::target::Inside;
 use super::{Error, shown};
 
 /// Limits the long names and attributes of one entry. One attribute has at most 64 KiB.
@@ -60,6 +61,28 @@ pub(super) fn entry(input: &mut impl Read) -> Result<Option<Entry>, Error> {
             _ => {}
         }
     }
+}
+
+/// Like [`entry`], with paths in the form of [`Inside`], which can be compared and encoded again.
+pub(super) fn entry_inside(input: &mut impl Read) -> Result<Option<Entry>, Error> {
+    let Some(mut entry) = entry(input)? else {
+        return Ok(None);
+    };
+    entry.path = Inside::new(&entry.path)?.bytes().to_vec();
+    if let Kind::HardLink(first) = &mut entry.kind {
+        *first = Inside::new(first)?.bytes().to_vec();
+    }
+    Ok(Some(entry))
+}
+
+/// Copies exactly `length` bytes.
+pub(super) fn pass_on(
+    input: &mut impl Read,
+    length: u64,
+    output: &mut impl Write,
+) -> Result<(), Error> {
+    let copied = io::copy(&mut input.take(length), output).map_err(Error::Stream)?;
+    (copied == length).then_some(()).ok_or(Error::Truncated)
 }
 
 pub(super) fn fill(input: &mut impl Read, buffer: &mut [u8]) -> Result<(), Error> {

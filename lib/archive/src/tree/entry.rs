@@ -71,6 +71,22 @@ pub(super) struct Properties {
     pub(super) attributes: Attributes,
 }
 
+impl Entry {
+    /// The parts of a regular file that follow the entry.
+    pub(super) fn extents(&self) -> &[Range<u64>] {
+        match &self.kind {
+            Kind::File { extents, .. } => extents,
+            _ => &[],
+        }
+    }
+
+    /// The bytes between its headers and the next entry.
+    pub(super) fn data_bytes(&self) -> u64 {
+        let length = stored(self.extents());
+        length.saturating_add(padding(length) as u64)
+    }
+}
+
 /// The bytes that these extents take in an archive.
 pub(super) fn stored(extents: &[Range<u64>]) -> u64 {
     extents.iter().map(|extent| extent.end - extent.start).sum()

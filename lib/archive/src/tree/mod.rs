@@ -12,6 +12,8 @@
 //!         pack(from, Source::Stopped, Some(&first.listing), stream) unpack(stream, to)
 //! ```
 //!
+//! [`Merged`] joins two such streams. [`LivePass`] makes a copy without a stop, and [`Selector`] restores a single path.
+//!
 //! Both sides reach each file by one name in an open directory, and never follow a link.
 //!
 //! | event | result |
@@ -27,12 +29,19 @@
 //! After an error of [`unpack`], the directory is incomplete. Unpack into a new directory, and use it only on success.
 
 mod attributes;
+mod databases;
 mod decode;
 mod encode;
 mod entry;
+mod file_data;
 mod holes;
 mod listing;
+mod listing_file;
+mod live;
+mod merge;
 mod pack;
+mod put_back;
+mod select;
 mod target;
 #[cfg(test)]
 mod tests;
@@ -44,7 +53,11 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::PathBuf;
 
 pub use listing::Listing;
+pub use live::{LivePass, LiveReport, SomePaths};
+pub use merge::Merged;
 pub use pack::pack;
+pub use put_back::{Existing, is_occupied};
+pub use select::{PathError, Selection, Selector};
 pub use unpack::unpack;
 
 /// Each level of a tree needs a descriptor and some stack. A path of 4096 bytes with usual names has fewer levels.

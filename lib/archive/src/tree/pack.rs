@@ -6,10 +6,9 @@
 use std::collections::HashMap;
 use std::fs::{File, Metadata};
 use std::io::{self, BufWriter, Write};
-use std::ops::Range;
 use std::os::fd::AsFd;
 use std::os::unix::ffi::OsStrExt;
-use std::os::unix::fs::{FileExt, MetadataExt};
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use rustix::fs::{self, Dir, FileType, Mode, OFlags};
@@ -18,7 +17,9 @@ use rustix::path::DecInt;
 
 use super::attributes::Handle;
 use super::entry::{Entry, Kind, Properties, stored};
-use super::listing::{Listing, Seen, Settled, Stamp};
+use super::file_data::FileReader;
+use super::listing::{Listing, Notes, Seen, Settled, Stamp};
+use super::live::{Purpose, Watch, current_metadata};
 use super::{BUFFER_BYTES, Error, MAX_DEPTH, Packed, Source, Totals, encode, failed, holes, shown};
 
 /// Writes `directory` to `output`, which needs no buffer, and flushes it. With `since`, the stream has only the changes
@@ -29,15 +30,16 @@ pub fn pack(
     since: Option<&Listing>,
     mut output: impl Write,
 ) -> Result<Packed, Error> {
-    pack_to(directory, source, since, &mut output)
+    walk(directory, source, since, &mut output, None)
 }
 
 /// Not generic, so that it is compiled once, with this crate's optimisation.
-fn pack_to(
+pub(super) fn walk(
     directory: &Path,
     source: Source,
     since: Option<&Listing>,
     output: &mut dyn Write,
+    watch: Option<&mut Watch>,
 ) -> Result<Packed, Error> {
     let name = directory.as_os_str().as_bytes();
     let flags = OFlags::DIRECTORY | OFlags::CLOEXEC;
@@ -48,6 +50,8 @@ fn pack_to(
         output: BufWriter::with_capacity(BUFFER_BYTES, output),
         source,
         settled: since.map_or(Settled::NEVER, |since| since.settled),
+        settling: settled,
+        watch,
         descriptors: File::open("/proc/self/fd").map_err(failed("open", b"/proc/self/fd"))?,
         path: Vec::new(),
         parents: Vec::new(),
@@ -57,25 +61,25 @@ fn pack_to(
     };
     let children = packer.directory(&top, &metadata, since.map(|since| &since.top))?;
     encode::end(&mut packer.output).map_err(Error::Stream)?;
-    let top = Seen {
-        name: Box::default(),
-        stamp: Stamp::of(&metadata),
-        children,
-    };
+    let top = Seen::directory(Box::default(), &metadata, children);
     Ok(Packed {
         listing: Listing { top, settled },
         totals: packer.totals,
     })
 }
 
-struct Packer<'a> {
+pub(super) struct Packer<'a> {
     output: BufWriter<&'a mut dyn Write>,
     source: Source,
     /// Of the earlier pass.
-    settled: Settled,
+    pub(super) settled: Settled,
+    /// Of this pass.
+    settling: Settled,
+    /// Present for a backup without a stop.
+    pub(super) watch: Option<&'a mut Watch>,
     descriptors: File,
     /// Of the current entry.
-    path: Vec<u8>,
+    pub(super) path: Vec<u8>,
     /// The directories above the current entry, unless they are already written. An unchanged directory is written only
     /// if an entry below it is: the receiver needs it to restore the directory's time.
     parents: Vec<Option<Entry>>,
@@ -109,12 +113,15 @@ impl Packer<'_> {
                 self.path.truncate(length);
             }
         }
-        let mut children = Vec::with_capacity(names.len());
+        let is_listed = self
+            .purpose()
+            .is_none_or(|purpose| purpose == Purpose::Base);
+        let mut children = Vec::with_capacity(if is_listed { names.len() } else { 0 });
         for name in names {
             let earlier = earlier.and_then(|earlier| earlier.child(&name));
             self.descend(&name);
             match self.child(directory, name, earlier)? {
-                Some(seen) => children.push(seen),
+                Some(seen) => children.extend(is_listed.then_some(seen)),
                 None if earlier.is_some() => self.delete()?,
                 None => {}
             }
@@ -144,6 +151,7 @@ impl Packer<'_> {
         match names(directory) {
             // The directory was removed after it was opened.
             Err(Errno::NOENT) => self.tolerate_change().map(|()| Vec::new()),
+            Err(error) if self.is_stale(&failed("list", &self.path)(error)) => Ok(Vec::new()),
             names => names.map_err(failed("list", &self.path)),
         }
     }
@@ -155,58 +163,89 @@ impl Packer<'_> {
         name: Box<[u8]>,
         earlier: Option<&Seen>,
     ) -> Result<Option<Seen>, Error> {
-        let flags = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-        let found = match fs::openat(parent, &*name, flags, Mode::empty()) {
-            Err(Errno::NOENT) => return self.tolerate_change().map(|()| None),
-            found => File::from(found.map_err(failed("open", &self.path))?),
+        let Some((found, metadata)) = self.look_up(parent, &name)? else {
+            return Ok(None);
         };
-        let metadata = found.metadata().map_err(failed("read", &self.path))?;
-        let children = match FileType::from_raw_mode(metadata.mode()) {
-            FileType::Socket | FileType::Unknown => return Ok(None),
+        match FileType::from_raw_mode(metadata.mode()) {
+            FileType::Socket | FileType::Unknown => Ok(None),
             FileType::Directory => {
-                let directory = self.open(found)?;
-                self.directory(&directory, &metadata, earlier)?
+                let directory = match self.open(&found) {
+                    Err(error) if self.is_stale(&error) => return Ok(None),
+                    directory => directory?,
+                };
+                drop(found);
+                let children = self.directory(&directory, &metadata, earlier)?;
+                Ok(Some(Seen::directory(name, &metadata, children)))
             }
-            _ => {
-                self.leaf(found, &metadata, earlier)?;
-                Box::default()
+            _ if self.watch.is_some() => {
+                self.watched_leaf(parent, &name, (found, metadata), earlier)
             }
+            _ => self.leaf(&name, &found, &metadata, earlier).map(Some),
+        }
+    }
+
+    /// Opens a name with `O_PATH`, unless it has vanished.
+    #[inline(never)]
+    pub(super) fn look_up(
+        &self,
+        parent: &File,
+        name: &[u8],
+    ) -> Result<Option<(File, Metadata)>, Error> {
+        let attempt = || {
+            let flags = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+            let found = match fs::openat(parent, name, flags, Mode::empty()) {
+                Err(Errno::NOENT) => return self.tolerate_change().map(|()| None),
+                found => File::from(found.map_err(failed("open", &self.path))?),
+            };
+            let watch = self.watch.as_deref().inspect(|watch| watch.advance());
+            let metadata = watch.map_or_else(|| found.metadata(), |_| current_metadata(&found));
+            Ok(Some((found, metadata.map_err(failed("read", &self.path))?)))
         };
-        let stamp = Stamp::of(&metadata);
-        Ok(Some(Seen {
-            name,
-            stamp,
-            children,
-        }))
+        // A cached name may lead to a file that another host has replaced. The error drops it from the cache.
+        let mut attempts = std::iter::repeat_with(attempt).take(3);
+        let result =
+            attempts.find(|result| !result.as_ref().is_err_and(|error| self.is_stale(error)));
+        result.unwrap_or(Ok(None))
     }
 
     /// Kept out of the recursion, which needs less stack then.
     #[inline(never)]
-    fn leaf(
+    pub(super) fn leaf(
         &mut self,
-        found: File,
+        name: &[u8],
+        found: &File,
         metadata: &Metadata,
         earlier: Option<&Seen>,
-    ) -> Result<(), Error> {
+    ) -> Result<Seen, Error> {
         let stamp = Stamp::of(metadata);
-        let is_sent = !self.settled.is_unchanged(earlier, stamp);
-        if metadata.nlink() > 1 {
-            // The number of an inode alone proves nothing: a new file may have taken it over.
-            if let Some(first) = self
-                .links
-                .get(&stamp.inode)
-                .filter(|first| first.stamp == stamp)
-            {
-                if !is_sent && !first.is_sent {
-                    return Ok(());
-                }
-                return self.write(&Entry {
+        let seen = |notes| Seen {
+            name: name.into(),
+            stamp,
+            notes,
+            children: Box::default(),
+        };
+        // The number of an inode alone proves nothing: a new file may have taken it over.
+        let first = self.links.get(&stamp.inode);
+        if let Some(first) = first.filter(|first| first.stamp == stamp && first.path != self.path) {
+            if first.is_sent || !self.settled.is_unchanged(earlier, stamp) {
+                self.write(&Entry {
                     path: self.path.clone(),
                     kind: Kind::HardLink(first.path.clone()),
                     properties: properties(metadata),
-                });
+                })?;
             }
-            let path = self.path.clone();
+            return Ok(seen(Notes {
+                is_link: true,
+                ..Notes::default()
+            }));
+        }
+        let kept = self.unchanged(found, metadata, earlier)?;
+        let notes = match kept {
+            Some(notes) => notes,
+            None => self.send(found, metadata)?,
+        };
+        if metadata.nlink() > 1 {
+            let (path, is_sent) = (self.path.clone(), kept.is_none());
             self.links.insert(
                 stamp.inode,
                 FirstName {
@@ -216,13 +255,44 @@ impl Packer<'_> {
                 },
             );
         }
-        if !is_sent {
-            return Ok(());
+        Ok(seen(notes))
+    }
+
+    /// The earlier notes about a file that need not be sent.
+    fn unchanged(
+        &mut self,
+        found: &File,
+        metadata: &Metadata,
+        earlier: Option<&Seen>,
+    ) -> Result<Option<Notes>, Error> {
+        if self.purpose() == Some(Purpose::Survey) {
+            return Ok(Some(Notes::default()));
         }
+        // A name that was a hard link needs the data now: a merge drops the former first name.
+        let stamp = Stamp::of(metadata);
+        let Some(earlier) =
+            earlier.filter(|earlier| !earlier.notes.is_link && earlier.stamp.matches(stamp))
+        else {
+            return Ok(None);
+        };
+        if earlier.notes.checksum.is_none() || !metadata.is_file() {
+            return Ok(self
+                .settled
+                .is_unchanged(Some(earlier), stamp)
+                .then_some(earlier.notes));
+        }
+        let (file, entry) = self.open_file(found, metadata)?;
+        let reader =
+            FileReader::new(&mut self.buffer, self.watch.as_deref()).with_checksum(&entry)?;
+        let notes = reader.copy(&file, &entry, &mut io::sink())?;
+        Ok((notes.checksum == earlier.notes.checksum).then_some(notes))
+    }
+
+    fn send(&mut self, found: &File, metadata: &Metadata) -> Result<Notes, Error> {
         let entry = match FileType::from_raw_mode(metadata.mode()) {
             FileType::RegularFile => return self.file(found, metadata),
             FileType::Symlink => {
-                let target = fs::readlinkat(&found, c"", Vec::new());
+                let target = fs::readlinkat(found, c"", Vec::new());
                 let kind = Kind::Symlink(target.map_err(failed("read", &self.path))?.into_bytes());
                 self.entry(kind, metadata, Handle::Symlink(found.as_fd()))?
             }
@@ -235,51 +305,48 @@ impl Packer<'_> {
                 self.entry(kind, metadata, Handle::Special(found.as_fd()))?
             }
         };
-        self.write(&entry)
+        self.write(&entry).map(|()| Notes::default())
     }
 
-    fn file(&mut self, found: File, metadata: &Metadata) -> Result<(), Error> {
+    fn file(&mut self, found: &File, metadata: &Metadata) -> Result<Notes, Error> {
+        let (file, entry) = self.open_file(found, metadata)?;
+        self.write(&entry)?;
+        let needs_checksum =
+            self.purpose() == Some(Purpose::Base) && !self.settling.covers(Stamp::of(metadata));
+        let mut reader = FileReader::new(&mut self.buffer, self.watch.as_deref());
+        if needs_checksum {
+            reader = reader.with_checksum(&entry)?;
+        }
+        let notes = reader.copy(&file, &entry, &mut self.output)?;
+        if notes.is_torn {
+            self.tolerate_change()?;
+        }
+        self.totals.bytes += stored(entry.extents());
+        self.check_unchanged(&file, metadata).map(|()| notes)
+    }
+
+    fn open_file(&self, found: &File, metadata: &Metadata) -> Result<(File, Entry), Error> {
         let file = self.open(found)?;
         let extents = holes::extents(&file, metadata).map_err(failed("read", &self.path))?;
         let kind = Kind::File {
             size: metadata.len(),
-            extents: extents.clone(),
+            extents,
         };
         let entry = self.entry(kind, metadata, Handle::Open(file.as_fd()))?;
-        self.write(&entry)?;
-        let length = stored(&extents);
-        for extent in extents {
-            self.copy(&file, extent)?;
-        }
-        encode::pad(&mut self.output, length).map_err(Error::Stream)?;
-        self.totals.bytes += length;
-        self.check_unchanged(&file, metadata)
+        Ok((file, entry))
     }
 
-    fn copy(&mut self, file: &File, mut extent: Range<u64>) -> Result<(), Error> {
-        while !extent.is_empty() {
-            let wanted = (extent.end - extent.start).min(BUFFER_BYTES as u64) as usize;
-            let length = match file.read_at(&mut self.buffer[..wanted], extent.start) {
-                // The file has shrunk, but the header has promised these bytes.
-                Ok(0) => {
-                    self.tolerate_change()?;
-                    self.buffer[..wanted].fill(0);
-                    wanted
-                }
-                Err(error) if error.kind() == io::ErrorKind::Interrupted => 0,
-                length => length.map_err(failed("read", &self.path))?,
-            };
-            self.output
-                .write_all(&self.buffer[..length])
-                .map_err(Error::Stream)?;
-            extent.start += length as u64;
-        }
-        Ok(())
+    pub(super) fn purpose(&self) -> Option<Purpose> {
+        self.watch.as_ref().map(|watch| watch.purpose)
+    }
+
+    pub(super) fn is_stale(&self, error: &Error) -> bool {
+        matches!((error, &self.watch), (Error::File { cause, .. }, Some(watch)) if watch.is_stale(cause))
     }
 
     /// Opens the file or directory behind a descriptor with `O_PATH` for reading.
-    fn open(&self, found: File) -> Result<File, Error> {
-        let name = DecInt::from_fd(&found);
+    fn open(&self, found: &File) -> Result<File, Error> {
+        let name = DecInt::from_fd(found);
         let opened = fs::openat(&self.descriptors, name, OFlags::CLOEXEC, Mode::empty());
         opened.map(File::from).map_err(failed("open", &self.path))
     }

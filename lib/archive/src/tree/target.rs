@@ -1,10 +1,14 @@
 //! Finds, creates and removes names below the directory of an unpacking, without ever following a link.
 
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::os::unix::ffi::OsStrExt;
+use std::path::Path;
 
 use rustix::fs::{self, AtFlags, Dir, Mode, OFlags};
 use rustix::io::Errno;
 
+use super::attributes::Handle;
+use super::entry::Properties;
 use super::{Error, MAX_DEPTH, failed, shown};
 
 /// A path below the top directory: names separated by single slashes, none of which is `.` or `..`.
@@ -39,16 +43,46 @@ impl Inside {
     }
 }
 
+/// Whether a path is `directory`, or below it. Both are the bytes of an [`Inside`].
+pub(super) fn is_within(path: &[u8], directory: &[u8]) -> bool {
+    directory.is_empty() || matches!(path.strip_prefix(directory), Some([] | [b'/', ..]))
+}
+
 pub(super) struct Target {
-    pub(super) top: OwnedFd,
+    top: OwnedFd,
     /// The parent of the previous entry, which most entries share. An entry replaces only names below its parent, so
     /// this stays valid until another parent takes its place.
     recent: Option<(Vec<u8>, OwnedFd)>,
 }
 
 impl Target {
-    pub(super) fn new(top: OwnedFd) -> Self {
-        Self { top, recent: None }
+    pub(super) fn open(directory: &Path) -> Result<Self, Error> {
+        let top = fs::open(
+            directory,
+            OFlags::DIRECTORY | OFlags::CLOEXEC,
+            Mode::empty(),
+        );
+        let top = top.map_err(failed("open", directory.as_os_str().as_bytes()))?;
+        Ok(Self { top, recent: None })
+    }
+
+    /// Sets the properties of directories, which are sorted, and writes all files to the disk.
+    pub(super) fn finish<'a>(
+        &self,
+        directories: impl DoubleEndedIterator<Item = (&'a Inside, &'a Properties)>,
+    ) -> Result<(), Error> {
+        // Children come before their parents, whose mode may forbid access.
+        for (path, properties) in directories.rev() {
+            let path = path.bytes();
+            match self.directory(path) {
+                Ok(directory) => Handle::Open(directory.as_fd()).set(properties, path)?,
+                // A later entry has replaced it.
+                Err(Errno::NOENT | Errno::NOTDIR | Errno::LOOP) => {}
+                Err(error) => return Err(failed("open", path)(error)),
+            }
+        }
+        // One call for all files: an `fsync` for each would take longer than the copy.
+        fs::syncfs(&self.top).map_err(failed("flush", b""))
     }
 
     /// Opens the parent of a path. Missing directories are created, since archives need not list them.

@@ -5,7 +5,6 @@ use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read};
 use std::ops::Range;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
-use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
@@ -30,21 +29,16 @@ pub fn unpack(mut input: impl Read, directory: &Path) -> Result<Totals, Error> {
 
 /// Not generic, so that it is compiled once, with this crate's optimisation.
 fn unpack_from(input: &mut dyn Read, directory: &Path) -> Result<Totals, Error> {
-    let name = directory.as_os_str().as_bytes();
-    let flags = OFlags::DIRECTORY | OFlags::CLOEXEC;
-    let top = fs::open(directory, flags, Mode::empty()).map_err(failed("open", name))?;
     let mut unpacker = Unpacker {
         input: BufReader::with_capacity(BUFFER_BYTES, input),
-        target: Target::new(top),
+        target: Target::open(directory)?,
         directories: BTreeMap::new(),
         totals: Totals::default(),
     };
     while let Some(entry) = decode::entry(&mut unpacker.input)? {
         unpacker.apply(entry)?;
     }
-    unpacker.finish_directories()?;
-    // One call for all files: an `fsync` for each would take longer than the copy.
-    fs::syncfs(&unpacker.target.top).map_err(failed("flush", name))?;
+    unpacker.target.finish(unpacker.directories.iter())?;
     Ok(unpacker.totals)
 }
 
@@ -58,14 +52,9 @@ struct Unpacker<'a> {
 
 impl Unpacker<'_> {
     fn apply(&mut self, entry: Entry) -> Result<(), Error> {
-        let Entry {
-            path,
-            kind,
-            properties,
-        } = entry;
-        let inside = Inside::new(&path)?;
+        let inside = Inside::new(&entry.path)?;
         let (path, (_, name)) = (inside.bytes(), inside.split());
-        match kind {
+        match entry.kind {
             Kind::Directory => {}
             _ if name.is_empty() => {
                 return Err(Error::Invalid(
@@ -76,34 +65,16 @@ impl Unpacker<'_> {
             _ => self.totals.files += 1,
         }
         let parent = self.target.parent(&inside)?;
-        let not_created = failed::<Errno>("create", path);
-        match kind {
+        self.totals.bytes = self.totals.bytes.saturating_add(stored(entry.extents()));
+        match &entry.kind {
             Kind::Directory => {
-                prepare_directory(parent, name).map_err(not_created)?;
-                self.directories.insert(inside.clone(), properties);
+                prepare_directory(parent, name).map_err(failed("create", path))?;
+                self.directories.insert(inside.clone(), entry.properties);
                 Ok(())
             }
-            Kind::File { size, extents } => {
-                let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
-                let file = replace(parent, name, || fs::openat(parent, name, flags, PRIVATE));
-                let file = File::from(file.map_err(not_created)?);
-                write_data(&mut self.input, &file, size, &extents, path)?;
-                self.totals.bytes += stored(&extents);
-                Handle::Open(file.as_fd()).set(&properties, path)
-            }
-            Kind::Symlink(target) => {
-                let link = create_unopened(parent, name, || fs::symlinkat(&target, parent, name));
-                Handle::Symlink(link.map_err(not_created)?.as_fd()).set(&properties, path)
-            }
-            Kind::Special(kind, major, minor) => {
-                let device = fs::makedev(major, minor);
-                let node = create_unopened(parent, name, || {
-                    fs::mknodat(parent, name, kind, PRIVATE, device)
-                });
-                Handle::Special(node.map_err(not_created)?.as_fd()).set(&properties, path)
-            }
-            Kind::HardLink(first) => self.link(&Inside::new(&first)?, &inside),
+            Kind::HardLink(first) => self.link(&Inside::new(first)?, &inside),
             Kind::Deleted => remove(parent, name).map_err(failed("remove", path)),
+            _ => create(&mut self.input, parent, name, &entry, path).map(drop),
         }
     }
 
@@ -126,20 +97,42 @@ impl Unpacker<'_> {
         let link = || fs::linkat(&from, first_name, parent, name, AtFlags::empty());
         replace(parent, name, link).map_err(failed("create the hard link", path.bytes()))
     }
+}
 
-    /// Children come before their parents, whose mode may forbid access.
-    fn finish_directories(&self) -> Result<(), Error> {
-        for (path, properties) in self.directories.iter().rev() {
-            let path = path.bytes();
-            match self.target.directory(path) {
-                Ok(directory) => Handle::Open(directory.as_fd()).set(properties, path)?,
-                // A later entry has replaced it.
-                Err(Errno::NOENT | Errno::NOTDIR | Errno::LOOP) => {}
-                Err(error) => return Err(failed("open", path)(error)),
-            }
+/// Creates a symbolic link, a special file, or a regular file, which it returns. `path` is for messages.
+pub(super) fn create(
+    input: &mut impl BufRead,
+    parent: BorrowedFd<'_>,
+    name: &[u8],
+    entry: &Entry,
+    path: &[u8],
+) -> Result<Option<File>, Error> {
+    let (not_created, properties) = (failed::<Errno>("create", path), &entry.properties);
+    match &entry.kind {
+        Kind::File { size, extents } => {
+            let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
+            let file = replace(parent, name, || fs::openat(parent, name, flags, PRIVATE));
+            let file = File::from(file.map_err(not_created)?);
+            write_data(input, &file, *size, extents, path)?;
+            Handle::Open(file.as_fd()).set(properties, path)?;
+            return Ok(Some(file));
         }
-        Ok(())
+        Kind::Symlink(target) => {
+            let link = create_unopened(parent, name, || fs::symlinkat(target, parent, name));
+            Handle::Symlink(link.map_err(not_created)?.as_fd()).set(properties, path)?;
+        }
+        &Kind::Special(kind, major, minor) => {
+            let device = fs::makedev(major, minor);
+            let node = create_unopened(parent, name, || {
+                fs::mknodat(parent, name, kind, PRIVATE, device)
+            });
+            Handle::Special(node.map_err(not_created)?.as_fd()).set(properties, path)?;
+        }
+        Kind::Directory | Kind::HardLink(_) | Kind::Deleted => {
+            return Err(not_created(Errno::INVAL));
+        }
     }
+    Ok(None)
 }
 
 /// Leaves a writable directory without attributes. An existing one keeps its files.
@@ -168,7 +161,7 @@ fn create_unopened(
 }
 
 fn write_data(
-    input: &mut Input<'_>,
+    input: &mut impl BufRead,
     file: &File,
     size: u64,
     extents: &[Range<u64>],

@@ -9,16 +9,16 @@ use std::time::Duration;
 
 use proptest::prelude::*;
 
-use super::{acl, assert_same, copy, directory, set_attribute, shell};
+use super::{acl, assert_restores, assert_same, copy, directory, merged, set_attribute, shell};
 use crate::tree::{Error, Source, Totals, pack, unpack};
 
 /// Waits until a pass trusts the times of the existing files. The clock of a file system cannot be simulated.
-fn settle() {
+pub(super) fn settle() {
     sleep(Duration::from_millis(2050));
 }
 
 /// Collects a stream, and calls a function with the number of each write. That is how files change during a pass.
-struct Disturbed<F>(Vec<u8>, usize, F);
+pub(super) struct Disturbed<F>(pub(super) Vec<u8>, pub(super) usize, pub(super) F);
 
 impl<F: FnMut(usize)> Write for Disturbed<F> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
@@ -191,7 +191,10 @@ proptest! {
         for (index, (_, _, after)) in trees.iter().enumerate() {
             after.iter().for_each(|it| change(&top(index), it));
         }
-        copy(from, Source::Stopped, Some(&first.listing), to);
+        let mut difference = Vec::new();
+        pack(from, Source::Stopped, Some(&first.listing), &mut difference).unwrap();
+        unpack(&difference[..], to).unwrap();
         assert_same(from, to);
+        assert_restores(&merged(&stream.0, &difference).unwrap(), from);
     }
 }

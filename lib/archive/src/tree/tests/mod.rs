@@ -2,12 +2,15 @@
 
 mod changes;
 mod format;
+mod live;
+mod paths;
 mod refusals;
 mod releases;
 
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::fs::{self, File};
+use std::io::{Cursor, Read};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -16,7 +19,7 @@ use std::process::Command;
 use rustix::fs::{SeekFrom, lgetxattr, llistxattr, seek};
 use tempfile::TempDir;
 
-use super::{Listing, Packed, Source, pack, unpack};
+use super::{Listing, Merged, Packed, Source, pack, unpack};
 
 /// A temporary directory on a disk: `/tmp` may be a tmpfs, which has no second pass and few attributes.
 fn directory() -> TempDir {
@@ -43,6 +46,27 @@ fn copy(from: &Path, source: Source, since: Option<&Listing>, to: &Path) -> Pack
     let packed = pack(from, source, since, &mut stream).unwrap();
     assert_eq!(unpack(&stream[..], to).unwrap(), packed.totals);
     packed
+}
+
+fn merged(base: &[u8], difference: &[u8]) -> std::io::Result<Vec<u8>> {
+    let [base, difference] = [base, difference].map(|bytes| Box::new(Cursor::new(bytes.to_vec())));
+    let mut whole = Vec::new();
+    Merged::new(base, difference).read_to_end(&mut whole)?;
+    Ok(whole)
+}
+
+/// Both GNU tar and `unpack` make `expected` of a stream.
+#[track_caller]
+fn assert_restores(stream: &[u8], expected: &Path) {
+    let top = directory();
+    fs::write(top.path().join("stream"), stream).unwrap();
+    shell(
+        top.path(),
+        "mkdir gnu own; tar -C gnu -xpf stream --delay-directory-restore --warning=no-timestamp",
+    );
+    unpack(stream, &top.path().join("own")).unwrap();
+    assert_same(expected, &top.path().join("own"));
+    assert_same(expected, &top.path().join("gnu"));
 }
 
 #[track_caller]
