@@ -41,8 +41,12 @@ pub use key::{InvalidKey, Key};
 pub use read::Reader;
 pub use write::{Summary, Writer};
 
-/// The version that is written, and the latest that is read. New fields of the header do not need a new version.
+/// The version of backups that are complete in themselves. New fields of the header do not need a new version.
 pub const FORMAT: u32 = 1;
+
+/// The version of differences and listings, and the latest that is read. An older program must not take a difference for
+/// a whole volume.
+pub const DIFFERENCE_FORMAT: u32 = 2;
 
 /// Starts a frame that zstd skips. Its length follows.
 const SKIPPABLE: [u8; 4] = 0x184D_2A50_u32.to_le_bytes();
@@ -81,13 +85,18 @@ pub enum Kind {
     Dump,
     /// A blob of a stored image, or the list of these images.
     Images,
+    /// The changes to a volume since a full backup, as a tar stream with deletions.
+    Difference,
+    /// What a full backup has seen of each file.
+    Listing,
 }
 
 impl fmt::Display for Kind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Cluster => "cluster",
-            Self::Volume => "volume",
+            Self::Volume | Self::Difference => "volume",
+            Self::Listing => "listing",
             Self::Dump => "dump",
             Self::Images => "image",
         })
@@ -108,7 +117,7 @@ pub enum Error {
     WrongKey,
     /// The backup has this version of the format.
     #[error(
-        "the backup has format {0}, but this version of swarmlet reads only format {FORMAT}: upgrade swarmlet"
+        "the backup has format {0}, but this version of swarmlet reads only formats up to {DIFFERENCE_FORMAT}: upgrade swarmlet"
     )]
     Newer(u32),
     /// The end is missing.

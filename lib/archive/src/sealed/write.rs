@@ -6,7 +6,10 @@ use std::iter;
 use age::stream::StreamWriter;
 use ring::digest::{Context, SHA256};
 
-use super::{FORMAT, Header, Key, MAGIC, MAX_HEADER_BYTES, PADDING_UNIT, REMAINDER, SKIPPABLE};
+use super::{
+    DIFFERENCE_FORMAT, FORMAT, Header, Key, Kind, MAGIC, MAX_HEADER_BYTES, PADDING_UNIT, REMAINDER,
+    SKIPPABLE,
+};
 
 /// The default of zstd. It needs about 3 MB, and higher levels are slower than a disk.
 const LEVEL: i32 = 3;
@@ -28,7 +31,11 @@ pub struct Summary {
 impl<W: Write> Writer<W> {
     /// Writes the start of a backup to `output`, which needs no buffer.
     pub fn new(output: W, key: &Key, header: &Header) -> io::Result<Self> {
-        Self::with_format(output, key, FORMAT, &serde_json::to_vec(header)?)
+        let format = match header.kind {
+            Kind::Difference | Kind::Listing => DIFFERENCE_FORMAT,
+            Kind::Cluster | Kind::Volume | Kind::Dump | Kind::Images => FORMAT,
+        };
+        Self::with_format(output, key, format, &serde_json::to_vec(header)?)
     }
 
     pub(super) fn with_format(
