@@ -24,6 +24,12 @@ pub(super) fn free_bytes(directory: &Path) -> io::Result<u64> {
     Ok(disk.f_bavail.saturating_mul(disk.f_frsize))
 }
 
+/// How large a [`temporary`] file may grow. The node's tasks must still be able to write.
+pub(super) fn spare_bytes(directory: &Path) -> io::Result<u64> {
+    const RESERVE_BYTES: u64 = 64 << 20;
+    Ok(free_bytes(directory.parent().unwrap_or(directory))?.saturating_sub(RESERVE_BYTES))
+}
+
 /// Whether the directory `path` of `top` has a file at any depth. A link out of `top` does not count.
 pub(super) fn has_files_below(top: &Path, path: &str) -> bool {
     let (Ok(top), Ok(inner)) = (fs::canonicalize(top), fs::canonicalize(top.join(path))) else {

@@ -6,7 +6,9 @@
 mod build;
 mod disk;
 mod observe;
+mod open_volume;
 pub(crate) mod program;
+mod spool;
 mod swap;
 mod volumes;
 

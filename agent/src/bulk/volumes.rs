@@ -3,6 +3,8 @@
 //! Incoming data is staged in a second volume of the engine, `swarmlet-staging-OPERATION-NAME`. It is on the right file
 //! system, users can see it, and the real volume does not exist before its data is complete.
 
+mod live;
+
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::future::pending;
@@ -20,6 +22,7 @@ use swarmlet_proto::v1::{VolumeProgram, VolumeReply, VolumeRequest, VolumeTidy};
 use tokio::sync::{Mutex, OwnedMutexGuard};
 
 use super::disk::{free_bytes, has_files_below, temporary, usage};
+use super::spool::Spool;
 use super::swap::Staging;
 use super::{blocking, observe, program, too_old};
 use crate::runtime::inner_directories::OF_TASKS;
@@ -45,6 +48,8 @@ pub(super) struct Volumes {
     /// What the other side has of each volume.
     sent: BTreeMap<String, Listing>,
     spool: Option<File>,
+    copy: Option<Spool>,
+    live: Option<live::LiveBackup>,
 }
 
 impl Locks {
@@ -68,6 +73,8 @@ impl Volumes {
             locks,
             sent: BTreeMap::new(),
             spool: None,
+            copy: None,
+            live: None,
         }
     }
 
@@ -92,16 +99,9 @@ impl Volumes {
             Kind::Stage(_) => self.stage(&request).await,
             Kind::Pack(pack) if pack.stopped => self.pack(&request, Source::Stopped, link).await,
             Kind::Pack(_) => self.pack(&request, Source::Live, link).await,
-            Kind::Spool(_) => self.spool(&request).await,
-            Kind::Unspool(_) => {
-                let spool = self.spool.take().ok_or(io::ErrorKind::NotFound)?;
-                let mut body = link.output.writer();
-                let sent = blocking(move || {
-                    io::copy(&mut BufReader::with_capacity(256 << 10, spool), &mut body)?;
-                    body.finish()
-                });
-                sent.await.map(of_length)
-            }
+            Kind::SpoolLive(_) => self.spool(&request, Source::Live).await,
+            Kind::Spool(_) => self.spool(&request, Source::Stopped).await,
+            Kind::Unspool(_) => self.unspool(link).await.map(of_length),
             Kind::Unpack(_) => {
                 let staged = self.staging(&request).await?.ok_or_else(unstaged)?.1;
                 let unpacked = link.input.read_with(move |body| {
@@ -138,6 +138,14 @@ impl Volumes {
             }
             Kind::Collect(_) => self.collect(&request).await,
             Kind::Observe(task) => self.observe(&request, &task).await,
+            Kind::Survey(survey) => self.survey(&request, survey, link).await,
+            Kind::PackLive(copy) => {
+                self.pack_live(&request, copy.try_into().map_err(|_| too_old())?, link)
+                    .await
+            }
+            Kind::SendListing(_) => self.send_listing(link).await,
+            Kind::HasPath(path) => self.has_path(&request, path).await,
+            Kind::RestorePath(path) => self.restore_path(&request, path, link).await,
         }
     }
 
@@ -307,25 +315,32 @@ impl Volumes {
         Ok(counted(packed.totals))
     }
 
-    async fn spool(&mut self, request: &VolumeRequest) -> io::Result<VolumeReply> {
+    async fn spool(&mut self, request: &VolumeRequest, source: Source) -> io::Result<VolumeReply> {
         let directory = directory(&self.recorded(request).await?)?;
-        self.check_unused(&request.volume).await?;
-        let spooled = blocking(move || {
-            let Ok(mut file) = temporary(&directory) else {
-                return Ok(None);
-            };
-            match tree::pack(&directory, Source::Stopped, None, &mut file) {
-                Ok(_) => file.rewind().map(|()| Some(file)),
-                // The disk has no room after all, and the manager reads the volume directly.
-                Err(tree::Error::Stream(_)) => Ok(None),
-                Err(error) => Err(io::Error::other(error)),
-            }
-        });
-        self.spool = spooled.await?;
+        if source == Source::Stopped {
+            self.check_unused(&request.volume).await?;
+        }
+        let earlier = self.copy.take();
+        self.copy = blocking(move || Spool::pass(&directory, source, earlier)).await?;
         Ok(VolumeReply {
-            exists: self.spool.is_some(),
+            exists: self.copy.is_some(),
             ..VolumeReply::default()
         })
+    }
+
+    async fn unspool(&mut self, link: &mut Link) -> io::Result<u64> {
+        let (spool, mut body) = (
+            self.copy.take().ok_or(io::ErrorKind::NotFound)?,
+            link.output.writer(),
+        );
+        let sent = blocking(move || {
+            io::copy(
+                &mut BufReader::with_capacity(256 << 10, spool.content()),
+                &mut body,
+            )?;
+            body.finish()
+        });
+        sent.await
     }
 
     async fn stage(&self, request: &VolumeRequest) -> io::Result<VolumeReply> {
@@ -469,7 +484,7 @@ fn directory(volume: &HostVolume) -> io::Result<PathBuf> {
             ),
             _ => format!(
                 "volume {name} has a driver or options, so its files are not in Docker's data directory: copy the \
-                 files with the tools of that storage"
+                 files with the tools of that storage, or back them up with --live or `x-backup: live`"
             ),
         })
     })

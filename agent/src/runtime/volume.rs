@@ -20,6 +20,8 @@ pub struct HostVolume {
     /// The directory with its data. Its contents, or the directory as a whole, may be replaced: the identity stays.
     /// `None` if the volume has a driver or options, or if the daemon cannot see the directory.
     pub directory: Option<PathBuf>,
+    /// Where the engine has its files while a container uses it.
+    pub mount_point: PathBuf,
     /// Its labels, without the one that contains the identity.
     pub labels: BTreeMap<String, String>,
 }

@@ -6677,7 +6677,7 @@ pub struct VolumeRequest {
     /// The values are not stored, and a node refuses one that it does not know.
     #[prost(
         oneof = "volume_request::Kind",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 450, 451, 452, 453"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 450, 451, 452, 453, 630, 631, 632, 633, 634, 635"
     )]
     pub kind: ::core::option::Option<volume_request::Kind>,
 }
@@ -6695,7 +6695,7 @@ pub mod volume_request {
         /// The node sends the files as a body: those that changed since the last `pack` of this connection.
         #[prost(message, tag = "3")]
         Pack(super::VolumePack),
-        /// Packs the volume into a temporary file, for `unspool`.
+        /// Packs the volume into a temporary file, for `unspool`. After `spool_live`, only what has changed.
         #[prost(message, tag = "4")]
         Spool(super::VolumeNothing),
         /// The node sends that file as a body.
@@ -6719,7 +6719,7 @@ pub mod volume_request {
         /// The manager sends a body, which the node keeps next to the staged data until the connection ends.
         #[prost(message, tag = "450")]
         Receive(super::VolumeNothing),
-        /// The node passes that body to a command.
+        /// The node passes that body to a command. With an operation, `tidy` ends the command.
         #[prost(message, tag = "451")]
         LoadReceived(super::VolumeProgram),
         /// Makes the files that the loader has written the staged data.
@@ -6728,6 +6728,24 @@ pub mod volume_request {
         /// Describes the container of the task with this identifier, as far as that is possible.
         #[prost(string, tag = "453")]
         Observe(::prost::alloc::string::String),
+        /// The first pass of `spool`, while the tasks run.
+        #[prost(message, tag = "630")]
+        SpoolLive(super::VolumeNothing),
+        /// Begins a live backup, and counts the files.
+        #[prost(message, tag = "631")]
+        Survey(super::VolumeSurvey),
+        /// The node sends the surveyed volume as a body.
+        #[prost(enumeration = "super::LiveCopy", tag = "632")]
+        PackLive(i32),
+        /// The node sends the listing of a base as a body.
+        #[prost(message, tag = "633")]
+        SendListing(super::VolumeNothing),
+        /// Whether the volume has files at this path.
+        #[prost(bytes, tag = "634")]
+        HasPath(::prost::alloc::vec::Vec<u8>),
+        /// The manager sends a body, of which the node writes one path into the volume.
+        #[prost(message, tag = "635")]
+        RestorePath(super::VolumePath),
     }
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -6737,6 +6755,40 @@ pub struct VolumePack {
     /// Whether no container may have the volume.
     #[prost(bool, tag = "1")]
     pub stopped: bool,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct VolumeSurvey {
+    /// Whether the manager sends the listing of a base as a body.
+    #[prost(bool, tag = "1")]
+    pub has_listing: bool,
+    /// The backup fails if it makes no progress for so long.
+    #[prost(uint64, tag = "2")]
+    pub stall_ms: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct VolumePath {
+    #[prost(bytes = "vec", tag = "1")]
+    pub path: ::prost::alloc::vec::Vec<u8>,
+    /// From an earlier reply.
+    #[prost(bytes = "vec", optional, tag = "2")]
+    pub linked: ::core::option::Option<::prost::alloc::vec::Vec<u8>>,
+    #[prost(bool, tag = "3")]
+    pub overwrites: bool,
+}
+/// What a pass of a live backup has found.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LiveFiles {
+    #[prost(uint64, tag = "1")]
+    pub base_bytes: u64,
+    #[prost(uint64, tag = "2")]
+    pub changed_bytes: u64,
+    #[prost(uint64, tag = "3")]
+    pub unchanged_bytes: u64,
+    /// Short lists of paths, for messages.
+    #[prost(string, optional, tag = "4")]
+    pub restless: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(string, optional, tag = "5")]
+    pub databases: ::core::option::Option<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct VolumeTidy {
@@ -6793,6 +6845,11 @@ pub struct VolumeReply {
     /// After `measure` and `collect`, where `bytes` counts blocks: the sum of the lengths of the files. Version 0.3.0 omits it.
     #[prost(uint64, optional, tag = "452")]
     pub length: ::core::option::Option<u64>,
+    #[prost(message, optional, tag = "630")]
+    pub live: ::core::option::Option<LiveFiles>,
+    /// After `restore_path`: nothing has changed, because the path has hard links to files below this one.
+    #[prost(bytes = "vec", optional, tag = "631")]
+    pub linked: ::core::option::Option<::prost::alloc::vec::Vec<u8>>,
 }
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
@@ -6922,6 +6979,37 @@ impl OperationAction {
             "OPERATION_ACTION_ABANDON" => Some(Self::Abandon),
             "OPERATION_ACTION_TIDY" => Some(Self::Tidy),
             "OPERATION_ACTION_FORGET" => Some(Self::Forget),
+            _ => None,
+        }
+    }
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum LiveCopy {
+    /// All files.
+    Unspecified = 0,
+    /// All files; `send_listing` follows.
+    Base = 1,
+    Difference = 2,
+}
+impl LiveCopy {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "LIVE_COPY_UNSPECIFIED",
+            Self::Base => "LIVE_COPY_BASE",
+            Self::Difference => "LIVE_COPY_DIFFERENCE",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "LIVE_COPY_UNSPECIFIED" => Some(Self::Unspecified),
+            "LIVE_COPY_BASE" => Some(Self::Base),
+            "LIVE_COPY_DIFFERENCE" => Some(Self::Difference),
             _ => None,
         }
     }

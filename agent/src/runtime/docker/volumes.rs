@@ -258,7 +258,7 @@ fn describe(volume: Volume) -> HostVolume {
     };
     let mut labels: BTreeMap<String, String> = volume.labels.into_iter().collect();
     let labelled = labels.remove(IDENTITY);
-    let data = Some(PathBuf::from(volume.mountpoint)).filter(|_| driver.is_plain());
+    let data = Some(PathBuf::from(&volume.mountpoint)).filter(|_| driver.is_plain());
     let identity = data
         .as_ref()
         .and_then(|data| labelled.or_else(|| birth(data.parent()?)));
@@ -272,6 +272,7 @@ fn describe(volume: Volume) -> HostVolume {
         },
         // `_data` itself is missing for a moment while a restore replaces it.
         directory: data.filter(|data| data.parent().is_some_and(Path::is_dir)),
+        mount_point: volume.mountpoint.into(),
         labels,
     }
 }
