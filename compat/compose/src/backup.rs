@@ -7,14 +7,14 @@
 //!       - {type: bind, source: ./data, target: /var/lib/mysql, x-backup: mariadb}
 //! volumes:
 //!   uploads:
-//!     x-backup: true
+//!     x-backup: live
 //!   data:
 //!     x-backup: postgres
 //!   notes:
 //!     x-backup: {dump: sqlite3 /notes/db .dump, load: sqlite3 -bail /notes/db}
 //! ```
 //!
-//! Among the marks of one volume, a dump wins over the files, and the files over `false`. The others get a warning.
+//! Among the marks of one volume, the order of precedence is a dump, `true`, `live` and `false`. The others get a warning.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -75,7 +75,7 @@ impl Mark {
             BackupMethod::Dump(dump) => {
                 BackupMethod::Dump(Dump::new(&dump.command, self.load.as_deref()))
             }
-            BackupMethod::Files => BackupMethod::Files,
+            files => files,
         })
     }
 }
@@ -120,7 +120,16 @@ pub(crate) fn read(mount: &Listed<'_>, draft: &Draft<'_>) -> Vec<Mark> {
         return marks;
     };
     let method = mark.method();
-    if method.is_some() && (draft.spec.mode.is_global() || !volume.can_be_marked()) {
+    if volume.is_shared_volume() && method == Some(BackupMethod::Files) {
+        field.warn("the key has no effect: shared storage is backed up only while its tasks run; write x-backup: live, \
+            or x-backup: false");
+        return marks;
+    }
+    let is_live_share = volume.is_shared_volume() && method == Some(BackupMethod::Live);
+    if method.is_some()
+        && !is_live_share
+        && (draft.spec.mode.is_global() || !volume.can_be_marked())
+    {
         field.warn("the key has no effect: only a local volume on a single node can be backed up; to silence \
             this warning, write x-backup: false");
         return marks;
@@ -170,12 +179,28 @@ pub(crate) fn check(
             item.warn(warning);
         }
         for (volume, method) in service.spec.backup_marks() {
-            let winner = winners.entry(volume).or_insert(BackupMethod::Files);
+            let winner = winners.entry(volume).or_insert(BackupMethod::Live);
             *winner = method.max(winner.clone());
         }
     }
     let marks = project.marks.borrow();
     for mark in marks.iter() {
+        // The validation of a service knows only its own marks.
+        let mut unmarked = services.iter().filter(|service| {
+            service
+                .spec
+                .backup_marks()
+                .all(|(volume, _)| volume != mark.volume)
+        });
+        if winners.get(&*mark.volume) == Some(&BackupMethod::Live)
+            && mark.method().is_some()
+            && let Some(database) =
+                unmarked.find_map(|service| service.spec.database_in(&mark.volume))
+        {
+            project
+                .log
+                .error(&mark.at, &mark.key, database.refusal(&mark.volume));
+        }
         if winners
             .get(&*mark.volume)
             .is_some_and(|winner| Some(winner) > mark.method().as_ref())
@@ -234,9 +259,11 @@ fn word(text: &str) -> Result<String, String> {
     match values::switch(text) {
         Ok(true) => Ok(BackupMethod::Files.to_string()),
         Ok(false) => Ok(NONE.to_owned()),
-        Err(_) if Dump::is_pair(text) => Ok(text.to_owned()),
+        Err(_) if Dump::is_pair(text) || text == BackupMethod::Live.to_string() => {
+            Ok(text.to_owned())
+        }
         Err(_) => Err(format!(
-            "invalid value {text:?}: expected true, false, postgres, mariadb, or the keys dump and load"
+            "invalid value {text:?}: expected true, false, live, postgres, mariadb, or the keys dump and load"
         )),
     }
 }

@@ -155,7 +155,7 @@ pub(super) fn note_backup(state: &mut State, change: Change, note: &BackupNote) 
         volume.data() == note.data && last.is_none_or(|it| it.at < note.backup.at)
     });
     if volume.is_none() {
-        return Vec::new();
+        return super::backup_schedule::note_shared(state, change, note);
     }
     members::edit_records(state, change, &note.volume, |volume| {
         if volume.data() != note.data {

@@ -8,9 +8,9 @@
 use std::fmt;
 
 use super::invalid::{InvalidSpec, invalid};
-use super::mount::Mount;
+use super::mount::{Mount, MountKind};
 use super::service::ServiceSpec;
-use super::template::{Part, template};
+use super::template::{Part, Placeholder, template};
 use super::volume::is_local;
 
 /// The beginning of the label's name. The source of the mount follows, with its placeholders.
@@ -55,9 +55,11 @@ macro_rules! on_primary {
 /// name, so a script must load what every earlier release has dumped. A load first empties the server.
 const PAIRS: [(&str, &str, &str, &str); 2] = [pair!("postgres"), pair!("mariadb")];
 
-/// How a volume is backed up. `Display` gives the value of the label.
+/// How a volume is backed up. `Display` gives the value of the label. Among several marks, the greatest wins.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum BackupMethod {
+    /// Its files are copied while its tasks run.
+    Live,
     /// Its files are copied while its tasks are stopped.
     Files,
     /// The output of a command in its running task is stored.
@@ -151,6 +153,7 @@ impl BackupMethod {
     pub fn parse(value: &str) -> Option<Self> {
         match value.strip_prefix("dump:").map(str::trim) {
             None if Dump::is_pair(value) => Some(Self::Dump(Dump::new(value, None))),
+            None if value == "live" => Some(Self::Live),
             None => (value == "files").then_some(Self::Files),
             Some("") => None,
             Some(command) => Some(Self::Dump(Dump::new(command, None))),
@@ -161,6 +164,7 @@ impl BackupMethod {
 impl fmt::Display for BackupMethod {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
+            Self::Live => f.write_str("live"),
             Self::Files => f.write_str("files"),
             Self::Dump(dump) if Dump::is_pair(&dump.command) => f.write_str(&dump.command),
             Self::Dump(dump) => write!(f, "dump:{}", dump.command),
@@ -233,7 +237,9 @@ impl ServiceSpec {
             ));
         }
         let mut marks = self.backup_marks();
-        if !marks.any(|(marked, method)| marked == source && method != BackupMethod::Files) {
+        if !marks
+            .any(|(marked, method)| marked == source && matches!(method, BackupMethod::Dump(_)))
+        {
             return invalid(format!(
                 "label {LOAD_LABEL}{source} has no dump to load: remove it, or add {BACKUP_LABEL}{source}=dump:COMMAND"
             ));
@@ -248,6 +254,27 @@ impl ServiceSpec {
             && mounts
                 .find(|it| it.source == source)
                 .is_some_and(Mount::can_be_marked)
+    }
+
+    /// Whether the mark `live` of this source would have an effect.
+    pub(crate) fn can_mark_live(&self, source: &str) -> bool {
+        let mut mounts = self.task.containers.iter().flat_map(|one| &one.mounts);
+        self.can_mark(source)
+            || mounts
+                .find(|mount| mount.source == source)
+                .is_some_and(Mount::is_shared_volume)
+    }
+
+    /// Whether it could have the mark that another specification gives this source.
+    pub(crate) fn can_mark_like(&self, other: &Self, source: &str) -> bool {
+        if other
+            .backup_marks()
+            .any(|mark| mark == (source, BackupMethod::Live))
+        {
+            self.can_mark_live(source)
+        } else {
+            self.can_mark(source)
+        }
     }
 
     /// A mark without effect would let the user believe in a backup that is never made.
@@ -276,13 +303,26 @@ impl ServiceSpec {
             };
             if BackupMethod::parse(value).is_none() {
                 return invalid(format!(
-                    "invalid value {value:?} of label {label}: expected false, files, postgres, mariadb or dump:COMMAND"
+                    "invalid value {value:?} of label {label}: expected false, live, files, postgres, mariadb or dump:COMMAND"
                 ));
             }
+            if BackupMethod::parse(value) == Some(BackupMethod::Live) && self.can_mark_live(source)
+            {
+                match self.database_in(source) {
+                    Some(database) => return invalid(database.refusal(source)),
+                    None => continue,
+                }
+            }
             if self.mode.is_global() || !mount.can_be_marked() {
+                let can_be_live = mount.is_shared_volume() && self.database_in(source).is_none();
+                let alternative = if can_be_live {
+                    ", or use the value live"
+                } else {
+                    ""
+                };
                 return invalid(format!(
                     "cannot back up {source} of service {}, because it is not a local volume that stays on one \
-                     node: remove x-backup or the label {label}",
+                     node: remove x-backup or the label {label}{alternative}",
                     self.name
                 ));
             }
@@ -296,7 +336,7 @@ impl ServiceSpec {
         });
         for ((source, method), number) in marks.zip(1..) {
             let reason = match method {
-                BackupMethod::Files => {
+                BackupMethod::Live | BackupMethod::Files => {
                     "its members cannot be restored from files: set x-backup to postgres, a dump command or false"
                 }
                 BackupMethod::Dump(_) if number > 1 => {
@@ -314,6 +354,16 @@ impl ServiceSpec {
 }
 
 impl Mount {
+    /// Whether it is a volume whose driver gives all tasks the same files, on any node.
+    #[must_use]
+    pub fn is_shared_volume(&self) -> bool {
+        self.kind == MountKind::Volume
+            && !self.source.is_empty()
+            && !is_local(self)
+            && !self.is_per_slot()
+            && !self.contains(Placeholder::is_of_task_or_node)
+    }
+
     /// Whether it is a volume that gets a record. One that is named after a task or a node does not.
     #[must_use]
     pub fn can_be_marked(&self) -> bool {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use super::last_backup::LastBackup;
+use super::last_backup::{BackupNote, LastBackup};
 use super::location::Location;
 use super::time::{Timestamp, Version, nanoseconds};
 
@@ -44,6 +44,9 @@ pub struct BackupSchedule {
     /// What the leader has found at the destination.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub observed: Option<DestinationState>,
+    /// The last backups of volumes on shared storage, which have no record.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub shared_volumes: Vec<BackupNote>,
 }
 
 /// The mounts of a destination, and the backups that it no longer has.
@@ -58,6 +61,9 @@ pub struct DestinationState {
     pub lost: Option<LostSet>,
     /// The last backups of volumes that are not there.
     pub missing_backups: Vec<MissingBackup>,
+    /// The names of the newest sets with a difference whose base is not there.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub sets_without_base: Vec<String>,
 }
 
 /// A set that was complete, and that the leader has not removed.

@@ -23,14 +23,22 @@ pub struct LastBackup {
     /// What the user should look at, such as the error output of a dump.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
+    /// The length of the files that a restore gives; `None` for a dump, and before version 0.5.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub restored_bytes: Option<u64>,
+    /// Names the files of databases that a live backup has copied.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub database_files: Option<String>,
 }
 
 /// Records a backup that was stored.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "PascalCase")]
 pub struct BackupNote {
     /// The volume's name.
     pub volume: String,
-    /// The [data](super::Volume::data) that the backup has.
+    /// The [data](super::Volume::data) that the backup has; zero for a volume without a record.
+    #[serde(skip)]
     pub data: Timestamp,
     /// The backup.
     pub backup: LastBackup,
@@ -43,13 +51,19 @@ impl LastBackup {
         bytes.saturating_mul(2) < earlier_bytes
     }
 
+    /// The size by which shrinking is judged. A difference stores little, and a few small files are below the noise.
+    #[must_use]
+    pub fn compared_bytes(&self) -> u64 {
+        self.bytes.max(self.restored_bytes.unwrap_or_default())
+    }
+
     /// Compares it with the backup before it.
     #[must_use]
     pub fn following(mut self, earlier: Option<&Self>) -> Self {
         let earlier = earlier.filter(|it| it.is_dump == self.is_dump);
-        let bytes = earlier.map(|it| it.bytes);
+        let bytes = earlier.map(Self::compared_bytes);
         self.shrunk_from = bytes
-            .filter(|&bytes| Self::has_shrunk(bytes, self.bytes))
+            .filter(|&bytes| Self::has_shrunk(bytes, self.compared_bytes()))
             .or(self.shrunk_from);
         self
     }

@@ -16,6 +16,7 @@ mod check;
 mod cluster;
 mod container;
 mod container_files;
+mod databases;
 mod dependency;
 mod deployment;
 mod engine;
@@ -96,6 +97,7 @@ pub use certificate::{
 pub use check::{Check, InvalidProbe, Probe};
 pub use cluster::{AwsTrust, BackupKey, Cluster, ClusterSpec, JoinSecret, Leader, RootCa};
 pub use container::{ContainerSpec, HealthCheck, HealthTest, RegistryAuth, Sidecar, TaskSpec};
+pub use databases::Database;
 pub use dependency::{Condition, Dependency};
 pub use deployment::{
     Applied, AppliedAction, Deployment, DeploymentEnd, DeploymentState, Failure, NewDeployment,

@@ -24,7 +24,7 @@ impl ServiceSpec {
 
     /// The same for one mount, if it can be marked here. A dump never gets the load command of another dump.
     pub(crate) fn keep_mark(&mut self, later: &Self, source: &str) {
-        if !self.can_mark(source) {
+        if !self.can_mark_like(later, source) {
             return;
         }
         for label in [BACKUP_LABEL, LOAD_LABEL].map(|prefix| format!("{prefix}{source}")) {

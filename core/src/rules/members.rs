@@ -122,7 +122,7 @@ impl<'a> MemberVolumes<'a> {
             .1
         {
             BackupMethod::Dump(dump) => Some(dump),
-            BackupMethod::Files => None,
+            BackupMethod::Live | BackupMethod::Files => None,
         }
     }
 

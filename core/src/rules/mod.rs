@@ -63,6 +63,9 @@ pub(crate) const UNANSWERED_REQUESTS: u32 = 5;
 /// The schema in which the schedule records what its destination has, and a rollback keeps `x-backup: false`.
 pub(crate) const CHECKED_BACKUPS: u32 = 4;
 
+/// The schema with live backups, and with the restored sizes of backups.
+pub(crate) const LIVE_BACKUPS: u32 = 5;
+
 /// Whether every manager applies the rules that came with this schema.
 pub(crate) fn is_in_force(state: &State, schema: u32) -> bool {
     let cluster = state.cluster();

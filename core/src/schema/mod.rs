@@ -18,8 +18,8 @@ use std::fmt;
 
 use crate::command::Command;
 use crate::model::{
-    Cluster, DiskUser, Forward, LbPolicy, NetworkSpec, Node, NodeDescription, NodeSpec, NodeState,
-    Origins, ProblemKind, ServiceSpec, TaskStatus,
+    BackupMethod, Cluster, DiskUser, Forward, LbPolicy, NetworkSpec, Node, NodeDescription,
+    NodeSpec, NodeState, Origins, ProblemKind, ServiceSpec, TaskStatus,
 };
 use crate::state::State;
 use gate::Gate;
@@ -70,6 +70,7 @@ pub enum Asked<'a> {
 /// Every feature that was added after the first schema. A commit that adds a value, a field or a kind of object
 /// also adds an entry here, whether users ask for it or nodes report it. A row of the table of settings needs none.
 pub const FEATURES: &[Feature] = &[
+    LIVE_BACKUPS,
     Feature {
         name: "the roles of tasks",
         schema: 5,
@@ -511,6 +512,20 @@ const RECOVERY: Feature = Feature {
             !new.kind.stops_tasks() || new.data.is_some() || new.kept_as.is_some()
         }
         _ => matches!(asked, Asked::Command(Command::NoteBackup(_))),
+    },
+};
+
+/// It also stands for what the schedule records about such backups.
+const LIVE_BACKUPS: Feature = Feature {
+    name: "`x-backup: live`",
+    schema: crate::rules::LIVE_BACKUPS,
+    is_used: |asked| match asked {
+        Asked::Service(spec) => spec
+            .backup_marks()
+            .any(|(_, method)| method == BackupMethod::Live),
+        _ => {
+            matches!(asked, Asked::Command(Command::NoteBackup(note)) if note.backup.restored_bytes.is_some())
+        }
     },
 };
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use swarmlet_aws::store::{Store, StoreError};
 use swarmlet_core::backup_schedule::{self, Observation, Settings};
-use swarmlet_core::backup_sets::{BackupSet, Item};
+use swarmlet_core::backup_sets::{BackupSet, Item, time_name};
 use swarmlet_core::model::{BackupSchedule, Location, Timestamp};
 use swarmlet_core::schema::{self, Asked, FEATURES};
 use swarmlet_core::state::State;
@@ -280,7 +280,12 @@ fn listed(set: &BackupSet) -> v1::ListedBackupSet {
         time_ms: set.time.0,
         is_scheduled: set.is_scheduled(),
         has_cluster: set.has_cluster(),
-        lacks_volumes: set.items.contains_key(&Item::Incomplete),
+        lacks_volumes: set.items.contains_key(&Item::Incomplete) || !set.without_base.is_empty(),
+        bases: set
+            .bases()
+            .map(|(name, time)| (name.to_owned(), time_name(time)))
+            .collect(),
+        without_base: set.without_base.iter().cloned().collect(),
         volumes: set
             .items
             .keys()

@@ -43,7 +43,7 @@ impl Attempt<'_> {
             let (dumps, copies) = groups.entry(group).or_default();
             match method {
                 BackupMethod::Dump(dump) => dumps.push((name, Some(dump))),
-                BackupMethod::Files => copies.push((name, None)),
+                BackupMethod::Live | BackupMethod::Files => copies.push((name, None)),
             }
         }
         drop(state);

@@ -9,7 +9,7 @@ use super::field::{self, Field, nested, record};
 use crate::v1;
 
 record!(BackupSchedule {
-    version, destination, keep, last_good, last_failure, failures, at, verifies, observed;
+    version, destination, keep, last_good, last_failure, failures, at, verifies, observed, shared_volumes;
     interval = interval_ns, since = since_ms, requested = requested_ms, open = open_ms
 });
 record!(GoodBackup { bytes, volumes; set = set_ms, at = at_ms });
@@ -19,7 +19,8 @@ record!(DestinationState {
     mounts,
     missing,
     lost,
-    missing_backups
+    missing_backups,
+    sets_without_base
 });
 record!(LostSet { bytes, is_partial, unmounted; set = set_ms, ends_at = ends_at_ms });
 record!(MissingBackup { location, earlier });

@@ -145,6 +145,12 @@ const LATER: &[(u32, &Path)] = &[
     (3, &[160, 481]),
     // backup_schedule.observed
     (4, &[160, 482]),
+    // backup_schedule.shared_volumes and observed.sets_without_base; `restored_bytes` and `database_files` of backups
+    (5, &[160, 630]),
+    (5, &[160, 482, 630]),
+    (5, &[160, 482, 4, 2, 630]),
+    (5, &[500, 451, 630]),
+    (5, &[500, 451, 631]),
     // tasks.networks.mtu
     (2, &[5, 400, 6]),
     // nodes.problems.impaired

@@ -13,7 +13,7 @@ record!(Volume {
     created_at = created_at_ms, node = node_id, data_since = data_since_ms, outdated_until = outdated_until_ms
 });
 record!(IncompleteData { is_partly_loaded, safety_dump; since = since_ms });
-record!(LastBackup { location, bytes, is_dump, shrunk_from, warnings; at = at_ms });
+record!(LastBackup { location, bytes, is_dump, shrunk_from, warnings, restored_bytes, database_files; at = at_ms });
 record!(BackupNote { volume, backup; data = data_ms });
 record!(ReportedVolume {
     name,
@@ -38,4 +38,10 @@ record!(VolumeList {
     refused
 });
 record!(VolumeCopy { name, identity; node = node_id });
-nested!(IncompleteData, LastBackup, ReportedVolume, VolumeRemoval);
+nested!(
+    BackupNote,
+    IncompleteData,
+    LastBackup,
+    ReportedVolume,
+    VolumeRemoval
+);

@@ -3709,6 +3709,10 @@ pub struct LastBackup {
     pub shrunk_from: ::core::option::Option<u64>,
     #[prost(string, repeated, tag = "6")]
     pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(uint64, optional, tag = "630")]
+    pub restored_bytes: ::core::option::Option<u64>,
+    #[prost(string, optional, tag = "631")]
+    pub database_files: ::core::option::Option<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct BackupNote {
@@ -5192,6 +5196,8 @@ pub struct BackupSchedule {
     pub verifies: bool,
     #[prost(message, optional, tag = "482")]
     pub observed: ::core::option::Option<DestinationState>,
+    #[prost(message, repeated, tag = "630")]
+    pub shared_volumes: ::prost::alloc::vec::Vec<BackupNote>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct DestinationState {
@@ -5207,6 +5213,8 @@ pub struct DestinationState {
     pub lost: ::core::option::Option<LostSet>,
     #[prost(message, repeated, tag = "4")]
     pub missing_backups: ::prost::alloc::vec::Vec<MissingBackup>,
+    #[prost(string, repeated, tag = "630")]
+    pub sets_without_base: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LostSet {
@@ -5333,7 +5341,7 @@ pub struct ListBackupsResponse {
     #[prost(message, repeated, tag = "1")]
     pub sets: ::prost::alloc::vec::Vec<ListedBackupSet>,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ListedBackupSet {
     #[prost(string, tag = "1")]
     pub location: ::prost::alloc::string::String,
@@ -5350,6 +5358,15 @@ pub struct ListedBackupSet {
     /// Whether the backup of a marked volume has failed.
     #[prost(bool, tag = "180")]
     pub lacks_volumes: bool,
+    /// For each volume whose backup is a difference, the name of the set with its base.
+    #[prost(btree_map = "string, string", tag = "630")]
+    pub bases: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
+    /// The volumes whose base is gone.
+    #[prost(string, repeated, tag = "631")]
+    pub without_base: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TryBucketRequest {}

@@ -130,7 +130,7 @@ pub(super) static MESSAGES: &[&[(u32, Rule)]] = &[
     &[(1, Shown), (2, Message(124)), (100, Message(127)), (180, Message(131)), (450, Message(131)), (490, Prose)], // ListVolumesResponse
     &[(1, Shown), (2, Shown), (3, Shown), (4, Shown), (5, Shown), (6, Shown), (100, Shown), (450, Shown), (451, Message(126)), (452, Shown), (620, Message(125)), (621, Shown)], // Volume
     &[(1, Shown), (2, Shown)], // IncompleteData
-    &[(1, Shown), (2, Shown), (3, Shown), (4, Shown), (5, Shown), (6, Prose)], // LastBackup
+    &[(1, Shown), (2, Shown), (3, Shown), (4, Shown), (5, Shown), (6, Prose), (630, Shown)], // LastBackup
     &[(1, Shown), (2, Shown), (3, Message(128)), (4, Shown), (5, Shown), (6, Message(130))], // NodeVolumes
     &[(1, Shown), (2, Shown), (4, Shown), (490, Message(129))], // ReportedVolume
     &[(1, Shown), (2, Shown), (3, Shown), (4, Shown)], // VolumeStamp

@@ -30,16 +30,19 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use crate::backup_sets::{BackupSet, History};
+use crate::backup_sets::{BackupSet, History, time_name};
 use crate::model::{
     BackupSchedule, DestinationState, LastBackup, LostSet, MissingBackup, NodeId, Timestamp, Volume,
 };
 use crate::rules::members::backup_name;
-use crate::rules::{CHECKED_BACKUPS, is_in_force};
+use crate::rules::{CHECKED_BACKUPS, LIVE_BACKUPS, is_in_force};
 use crate::state::State;
 
 /// How long a loss stays a finding after a later set is complete. A weekly look at `doctor` still finds it.
 const LOSS_SHOWN_FOR: Duration = Duration::from_secs(7 * 24 * 3600);
+
+/// A finding names at most so many sets.
+const MAX_NAMED_SETS: usize = 10;
 
 /// A mount at one of these is how a host divides its own disks. Other hosts need not have it.
 const PARTITIONS: [&str; 5] = ["/home", "/opt", "/usr", "/var", "/var/lib"];
@@ -202,6 +205,17 @@ impl BackupSchedule {
             .take_if(|lost| lost.has_ended(now) || found.has_whole(lost.set, lost.bytes));
         let missing = |volume| self.missing_backup(state, volume, &found.sets);
         observed.missing_backups = state.volumes().filter_map(missing).collect();
+        if is_in_force(state, LIVE_BACKUPS) {
+            let broken = found
+                .sets
+                .iter()
+                .rev()
+                .filter(|set| !set.without_base.is_empty());
+            observed.sets_without_base = broken
+                .take(MAX_NAMED_SETS)
+                .map(|set| time_name(set.time))
+                .collect();
+        }
         self.observed = Some(observed).filter(|observed| *observed != DestinationState::default());
     }
 

@@ -79,6 +79,7 @@ impl Site {
             },
         );
         self.sets.push(BackupSet {
+            without_base: [].into(),
             location: set_location(&self.schedule().destination, cluster, time),
             cluster: cluster.to_string(),
             time,

@@ -30,6 +30,15 @@ pub fn is_skipped(state: &State, name: &str) -> bool {
 /// The dump with which one of the services marks a volume.
 #[must_use]
 pub fn dump_mark(services: &[Service], name: &str) -> Option<Dump> {
+    match mark_of(services, name)? {
+        BackupMethod::Dump(dump) => Some(dump),
+        BackupMethod::Live | BackupMethod::Files => None,
+    }
+}
+
+/// The mark of a volume that takes precedence.
+#[must_use]
+pub fn mark_of(services: &[Service], name: &str) -> Option<BackupMethod> {
     let marks = services
         .iter()
         .filter(|service| !service.removing)
@@ -37,10 +46,7 @@ pub fn dump_mark(services: &[Service], name: &str) -> Option<Dump> {
             let marks = service.spec.backup_marks();
             marks.filter(move |(source, _)| is_named(service, source, name))
         });
-    match marks.map(|(_, method)| method).max()? {
-        BackupMethod::Dump(dump) => Some(dump),
-        BackupMethod::Files => None,
-    }
+    marks.map(|(_, method)| method).max()
 }
 
 /// How to mark these volumes; empty if no service mounts them.
@@ -90,6 +96,7 @@ pub fn mark_advice(state: &State, names: &[&str]) -> String {
 fn step(spec: &ServiceSpec, container: &ContainerSpec, mount: &Mount) -> String {
     let is_in_stack = spec.labels.contains_key(NAMESPACE_LABEL);
     let (source, target) = (&mount.source, &mount.target);
+    let files = if is_in_stack { "true" } else { "files" };
     let (value, note) = match pair(container, mount) {
         _ if !spec.can_mark(source) => (
             "false",
@@ -99,8 +106,8 @@ fn step(spec: &ServiceSpec, container: &ContainerSpec, mount: &Mount) -> String 
         None if spec.has_primary() && mount.is_per_slot() => {
             ("postgres", " (other databases need a dump command)")
         }
-        None if is_in_stack => ("true", ""),
-        None => ("files", ""),
+        None if container.database_in(mount).is_some() => (files, ""),
+        None => (files, " (for uploads, the value `live` stops no task)"),
     };
     if !is_in_stack {
         let name = &spec.name;

@@ -13,7 +13,7 @@
 //! - [`due`] reads only the state and the time. A new leader therefore neither skips nor repeats a set.
 //! - A volume's tasks stop for one successful copy per set, however often other parts of the set fail.
 //! - The cluster's backup is written last, and once. If a marked volume is missing, the set is first marked as incomplete.
-//! - Sets are removed only after the destination has listed a newer one as complete.
+//! - Sets are removed only after the destination has listed newer ones: see [`removals`](crate::backup_sets::removals).
 //!
 //! # Failures
 //!
@@ -23,7 +23,7 @@
 //! | the destination fails, or a permission is missing | the attempt fails before a task stops |
 //! | the destination has lost a set, or its mount | see `destination` |
 //! | a volume's node is down, or its dump fails | the other volumes and the cluster are stored; the set stays incomplete |
-//! | attempts keep failing | pauses double up to the interval; no set is removed; `doctor` and a notification say so |
+//! | attempts keep failing | pauses double up to the interval; each volume keeps its last backup; `doctor` and a notification say so |
 //! | a set takes longer than the interval | the next one waits for half an interval, or for its time of day, so that tasks run in between |
 //! | all managers were off for several intervals | one set is made |
 //! | the destination is changed or removed | the attempt ends; the old destination is not touched again |
@@ -42,14 +42,14 @@ use swarmlet_primitives::Backoff;
 
 use crate::command::Command;
 use crate::model::{
-    BackupFailure, BackupMethod, BackupSchedule, GoodBackup, InvalidSpec, Location, Part,
-    Placeholder, Service, Timestamp, Version, cut, template,
+    BackupFailure, BackupMethod, BackupSchedule, GoodBackup, InvalidSpec, LastBackup, Location,
+    Mount, MountKind, Part, Placeholder, Service, Timestamp, Version, cut, template,
 };
 use crate::rules::members::{MemberVolumes, backup_name, backup_record};
 use crate::state::State;
 pub use destination::{Mounts, Observation, last_backup};
 pub(crate) use marks::{UNCHECKED_REMEDY, unchecked_dumps};
-pub use marks::{dump_mark, is_skipped, mark_advice, mark_warnings, misplaced_marks};
+pub use marks::{dump_mark, is_skipped, mark_advice, mark_of, mark_warnings, misplaced_marks};
 
 /// The settings of a user who names only the destination: the days of one week.
 const DEFAULT_INTERVAL: Duration = Duration::from_secs(24 * 3600);
@@ -123,20 +123,20 @@ pub fn is_paused(state: &State, now: Timestamp) -> bool {
     cluster.is_some_and(|it| now.since(Timestamp(it.incarnation)) < RETURN_WITHIN)
 }
 
-/// The volumes of the next set, by name. A volume without a record has no data yet. If services disagree, a dump wins,
-/// because it stops no task. A volume without tasks has no container for a dump, but its files are consistent.
+/// The volumes of the next set, by name. A local volume without a record has no data yet. If services disagree, a dump
+/// wins, and `live` loses. A volume without tasks has no container for a dump, but its files are consistent.
 #[must_use]
 pub fn marked(state: &State) -> BTreeMap<String, BackupMethod> {
     let mut marked = BTreeMap::<String, BackupMethod>::new();
     for service in state.services().filter(|service| !service.removing) {
         for (source, method) in service.spec.backup_marks() {
-            for volume in state
+            let local = state
                 .volumes()
-                .filter(|it| is_named(service, source, &it.name))
-            {
-                let known = marked
-                    .entry(volume.name.clone())
-                    .or_insert(BackupMethod::Files);
+                .filter(|volume| is_named(service, source, &volume.name));
+            let is_shared = method == BackupMethod::Live && !service.spec.can_mark(source);
+            let shared = is_shared.then(|| service.volume_of_slot(source, 1));
+            for name in local.map(|volume| volume.name.clone()).chain(shared) {
+                let known = marked.entry(name).or_insert(BackupMethod::Live);
                 *known = method.clone().max(known.clone());
             }
         }
@@ -144,7 +144,10 @@ pub fn marked(state: &State) -> BTreeMap<String, BackupMethod> {
     let tasks = state.tasks().filter(|it| it.is_member() && it.is_live());
     let in_use: BTreeSet<String> = tasks.flat_map(|task| task.volumes()).collect();
     for (name, method) in &mut marked {
-        if !in_use.contains(name) && MemberVolumes::of(state, name).is_none() {
+        if *method != BackupMethod::Live
+            && !in_use.contains(name)
+            && MemberVolumes::of(state, name).is_none()
+        {
             *method = BackupMethod::Files;
         }
     }
@@ -172,7 +175,7 @@ pub(crate) fn is_marked(state: &State, name: &str) -> bool {
 #[must_use]
 pub fn usual_place(state: &State, name: &str) -> Option<Location> {
     let scheduled = state.backup_schedule().map(|it| it.destination.clone());
-    let last = backup_record(state, name).and_then(|it| it.last_backup.as_ref());
+    let last = recorded_backup(state, name);
     let last = last
         .filter(|it| !it.location.is_empty())
         .and_then(|it| crate::backup_sets::prefix_of(&it.location).parse().ok());
@@ -180,6 +183,35 @@ pub fn usual_place(state: &State, name: &str) -> Option<Location> {
         true => scheduled.or(last),
         false => last.or(scheduled),
     }
+}
+
+/// The last backup of a volume's present data, whether the volume is local or on shared storage.
+#[must_use]
+pub fn recorded_backup<'a>(state: &'a State, name: &str) -> Option<&'a LastBackup> {
+    if let Some(volume) = backup_record(state, name) {
+        return volume.last_backup.as_ref();
+    }
+    let mut shared = state.backup_schedule()?.shared_volumes.iter();
+    Some(&shared.find(|note| note.volume == name)?.backup)
+}
+
+/// All mounts of a volume in the specifications of services.
+pub(crate) fn mounts_of<'a>(
+    state: &'a State,
+    name: &'a str,
+) -> impl Iterator<Item = (&'a Service, &'a Mount)> {
+    let mounts = state.services().flat_map(|service| {
+        let mounts = service
+            .spec
+            .task
+            .containers
+            .iter()
+            .flat_map(|container| &container.mounts);
+        mounts.map(move |mount| (service, mount))
+    });
+    mounts.filter(move |(service, mount)| {
+        mount.kind == MountKind::Volume && is_named(service, &mount.source, name)
+    })
 }
 
 /// Whether a mount's source gives this name in some slot.
@@ -294,6 +326,7 @@ pub fn configured(
             last_failure: None,
             failures: 0,
             observed: None,
+            shared_volumes: Vec::new(),
         },
     };
     time_of_day::configure(&mut schedule, known, given, now)?;

@@ -17,6 +17,8 @@ pub struct Saved {
     pub set: Timestamp,
     /// Its stored size.
     pub bytes: u64,
+    /// See [`LastBackup::compared_bytes`].
+    pub compared_bytes: u64,
     /// Its data; [presumed](presumed_data) for a backup of version 0.2.
     pub data: Timestamp,
     content: Option<Content>,
@@ -39,10 +41,11 @@ impl History {
         let present = record.map(Volume::data);
         let named = found.clone().filter_map(|(_, (_, content, _))| content);
         let known: BTreeSet<Timestamp> = named.map(|it| it.data).chain(present).collect();
-        let backups = found.map(|(set, (_, content, bytes))| Saved {
+        let backups = found.map(|(set, (_, content, compared_bytes))| Saved {
             location: set.location.join(&Item::Volume(name.to_owned()).name()),
             set: set.time,
-            bytes,
+            bytes: set.items[&Item::Volume(name.to_owned())],
+            compared_bytes,
             data: content.map_or_else(|| presumed_data(&known, set.time), |it| it.data),
             content,
         });
@@ -86,7 +89,7 @@ impl History {
     pub fn larger_than(&self, saved: &Saved) -> Option<&Saved> {
         let alike = |it: &&Saved| it.set < saved.set && it.content == saved.content;
         let mut earlier = self.all().filter(alike);
-        earlier.find(|it| LastBackup::has_shrunk(it.bytes, saved.bytes))
+        earlier.find(|other| LastBackup::has_shrunk(other.compared_bytes, saved.compared_bytes))
     }
 }
 
@@ -101,6 +104,7 @@ impl Saved {
                 at: self.set,
                 location: self.location.to_string(),
                 bytes: self.bytes,
+                restored_bytes: Some(self.compared_bytes).filter(|&bytes| bytes > self.bytes),
                 is_dump: self.content?.is_dump,
                 ..LastBackup::default()
             },

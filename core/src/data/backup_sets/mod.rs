@@ -3,6 +3,8 @@
 //! ```text
 //! PREFIX/CLUSTER-ID/20261226T031500Z/scheduled              first; only in sets that the leader made
 //!                                    volumes/NAME.dump-of-N  or files-of-N; empty; N names the data
+//!                                    volumes/NAME.size-S-R   empty; the stored and the restored size of files
+//!                                    volumes/NAME.base-SET   or NAME.listing: see `differences.rs`
 //!                                    volumes/NAME.backup
 //!                                    incomplete             only while a marked volume is missing
 //!                                    images                 names its layers: see `images::backups`
@@ -13,6 +15,7 @@
 //! state of the cluster and without a key. A set that a command made has one backup, and is never removed.
 
 mod choice;
+mod differences;
 mod retention;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,7 +25,8 @@ use crate::moment;
 
 pub(crate) use choice::prefix_of;
 pub use choice::{History, Saved, presumed_data};
-pub use retention::{expired, is_being_read};
+pub use differences::{choose_base, is_worth_difference, sibling_set};
+pub use retention::{expired, is_being_read, removals};
 
 /// The content of [`Item::Marker`].
 pub const MARKER: &[u8] =
@@ -40,6 +44,12 @@ pub enum Item {
     Incomplete,
     /// Says what the backup of the volume with this name has. It is stored before that backup; version 0.2 stored none.
     Data(String, Content),
+    /// The sizes of a backup of files. Version 0.4 stored none.
+    Size(String, BackupSize),
+    /// Says that the backup is a difference to the one in the set of this time.
+    Base(String, Timestamp),
+    /// What a full live backup has seen of each file.
+    Listing(String),
     /// The backup of the volume with this name.
     Volume(String),
     /// Names the blobs that the cluster's state needs.
@@ -55,6 +65,15 @@ pub struct Content {
     pub data: Timestamp,
     /// Whether it is the output of a command.
     pub is_dump: bool,
+}
+
+/// The sizes of a backup of files, in bytes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct BackupSize {
+    /// Of its object.
+    pub stored: u64,
+    /// Of the files that a restore gives.
+    pub restored: u64,
 }
 
 /// A file or an object below a location.
@@ -77,6 +96,8 @@ pub struct BackupSet {
     pub time: Timestamp,
     /// Its objects, with their sizes in bytes.
     pub items: BTreeMap<Item, u64>,
+    /// The volumes whose backup cannot be restored, because its base is gone.
+    pub without_base: BTreeSet<String>,
 }
 
 /// Why [`newest`] has no answer.
@@ -98,8 +119,43 @@ impl Item {
     pub fn volume(&self) -> Option<&str> {
         match self {
             Self::Volume(name) => Some(name),
-            Self::Data(..) | Self::Marker | Self::Incomplete | Self::Images | Self::Cluster => None,
+            _ => None,
         }
+    }
+
+    /// The name of its volume, if it is the backup of one or describes that backup.
+    #[must_use]
+    pub fn belongs_to(&self) -> Option<&str> {
+        match self {
+            Self::Data(name, _)
+            | Self::Size(name, _)
+            | Self::Base(name, _)
+            | Self::Listing(name)
+            | Self::Volume(name) => Some(name),
+            Self::Marker | Self::Incomplete | Self::Images | Self::Cluster => None,
+        }
+    }
+
+    /// Reads the name of a file in the folder `volumes` of a set.
+    #[must_use]
+    pub fn of_volume_file(file: &str) -> Option<Self> {
+        let (name, end) = file.rsplit_once('.')?;
+        let name = name.to_owned();
+        let item = match Vec::from_iter(end.split('-'))[..] {
+            ["backup"] => Self::Volume(name),
+            ["listing"] => Self::Listing(name),
+            ["base", time] => Self::Base(name, parse_time(time)?),
+            ["size", stored, restored] => {
+                let (stored, restored) = (stored.parse().ok()?, restored.parse().ok()?);
+                Self::Size(name, BackupSize { stored, restored })
+            }
+            [kind, "of", data] => {
+                let (data, is_dump) = (Timestamp(data.parse().ok()?), kind == "dump");
+                Self::Data(name, Content { data, is_dump })
+            }
+            _ => return None,
+        };
+        item.name().ends_with(file).then_some(item)
     }
 
     /// Its name within a set.
@@ -113,6 +169,11 @@ impl Item {
                 let kind = if *is_dump { "dump" } else { "files" };
                 format!("volumes/{name}.{kind}-of-{}", data.0)
             }
+            Self::Size(name, size) => {
+                format!("volumes/{name}.size-{}-{}", size.stored, size.restored)
+            }
+            Self::Base(name, time) => format!("volumes/{name}.base-{}", time_name(*time)),
+            Self::Listing(name) => format!("volumes/{name}.listing"),
             Self::Volume(name) => format!("volumes/{name}{SUFFIX}"),
             Self::Cluster => format!("cluster{SUFFIX}"),
         }
@@ -123,7 +184,9 @@ impl BackupSet {
     /// Whether it has the cluster and all volumes that it is meant to have.
     #[must_use]
     pub fn is_complete(&self) -> bool {
-        self.has_cluster() && !self.items.contains_key(&Item::Incomplete)
+        self.has_cluster()
+            && !self.items.contains_key(&Item::Incomplete)
+            && self.without_base.is_empty()
     }
 
     /// Whether the cluster can be restored from it.
@@ -132,15 +195,34 @@ impl BackupSet {
         self.items.contains_key(&Item::Cluster)
     }
 
-    /// The name, the content and the size of each backup of a volume.
+    /// Whether it has a backup of a volume that can be restored.
+    #[must_use]
+    pub fn has_volume(&self, name: &str) -> bool {
+        self.items.contains_key(&Item::Volume(name.to_owned())) && !self.without_base.contains(name)
+    }
+
+    fn size_of(&self, name: &str) -> Option<BackupSize> {
+        self.items.keys().find_map(|item| match item {
+            Item::Size(of, size) if of == name => Some(*size),
+            _ => None,
+        })
+    }
+
+    /// The name, the content and the [compared size](crate::model::LastBackup::compared_bytes) of each backup of a volume
+    /// that can be restored.
     fn volumes(&self) -> impl Iterator<Item = (&str, Option<Content>, u64)> {
         self.items.iter().filter_map(|(item, &bytes)| {
-            let name = item.volume()?;
+            let name = item.volume().filter(|name| self.has_volume(name))?;
+            let size = self.size_of(name).filter(|size| size.stored <= bytes);
             let content = self.items.keys().find_map(|other| match other {
                 Item::Data(of, content) if of == name => Some(*content),
                 _ => None,
             });
-            Some((name, content, bytes))
+            Some((
+                name,
+                content,
+                size.map_or(bytes, |size| size.restored.max(bytes)),
+            ))
         })
     }
 
@@ -174,7 +256,7 @@ pub fn names_object(location: &Location) -> bool {
 }
 
 /// The sets among the entries of `listed`, oldest first. `listed` is a prefix, a cluster below it, or one set. All other
-/// entries are ignored, including the sets of longer prefixes.
+/// entries are ignored, including the sets of longer prefixes. For one set, [check its bases](BackupSet::check_bases) again.
 #[must_use]
 pub fn sets(listed: &Location, entries: &[Entry]) -> Vec<BackupSet> {
     let mut sets = BTreeMap::new();
@@ -198,12 +280,22 @@ pub fn sets(listed: &Location, entries: &[Entry]) -> Vec<BackupSet> {
                 cluster: cluster.to_owned(),
                 time,
                 items: BTreeMap::new(),
+                without_base: BTreeSet::new(),
             });
         set.items.insert(item, entry.bytes);
     }
     // An interrupted command, or a removal by version 0.2, leaves these objects behind.
-    sets.retain(|_, set| !set.items.keys().all(|it| matches!(it, Item::Data(..))));
-    sets.into_values().collect()
+    sets.retain(|_, set| {
+        !set.items
+            .keys()
+            .all(|item| matches!(item, Item::Data(..) | Item::Size(..)))
+    });
+    let mut checked = Vec::new();
+    for mut set in sets.into_values() {
+        set.check_bases(&checked);
+        checked.push(set);
+    }
+    checked
 }
 
 /// The newest of the [`sets`] of `listed` that has `item`. If several clusters have one, only `own` is chosen without
@@ -233,9 +325,7 @@ pub fn newest<'a>(
     having().next_back().ok_or_else(|| NotFound::Nothing {
         what: match item {
             Item::Volume(name) => format!("volume {name}"),
-            Item::Data(..) | Item::Marker | Item::Incomplete | Item::Images | Item::Cluster => {
-                "a cluster".to_owned()
-            }
+            _ => "a cluster".to_owned(),
         },
         location: listed.to_string(),
     })
@@ -248,7 +338,9 @@ pub fn time_name(time: Timestamp) -> String {
     format!("{}Z", text.split('.').next().unwrap_or_default())
 }
 
-fn parse_time(name: &str) -> Option<Timestamp> {
+/// Reads a [`time_name`].
+#[must_use]
+pub fn parse_time(name: &str) -> Option<Timestamp> {
     let part = |from: usize, to: usize| name.get(from..to);
     let date = [part(0, 4)?, part(4, 6)?, part(6, 8)?].join("-");
     let time = [part(9, 11)?, part(11, 13)?, part(13, 15)?].join(":");
@@ -256,22 +348,11 @@ fn parse_time(name: &str) -> Option<Timestamp> {
     (time_name(time) == name).then_some(time)
 }
 
-fn parse_volume(file: &str) -> Option<Item> {
-    if let Some(name) = file.strip_suffix(SUFFIX) {
-        return Some(Item::Volume(name.to_owned()));
-    }
-    let (name, end) = file.rsplit_once('.')?;
-    let (kind, data) = end.split_once("-of-")?;
-    let (data, is_dump) = (Timestamp(data.parse().ok()?), kind == "dump");
-    Some(Item::Data(name.to_owned(), Content { data, is_dump }))
-        .filter(|it| it.name().ends_with(file))
-}
-
 /// The cluster, the time and the item at the end of a path.
 fn parse(path: &str) -> Option<(&str, Timestamp, Item)> {
     let mut parts = path.rsplit('/').filter(|part| !part.is_empty());
     let (item, time) = match (parts.next()?, parts.next()?) {
-        (file, "volumes") => (parse_volume(file)?, parts.next()?),
+        (file, "volumes") => (Item::of_volume_file(file)?, parts.next()?),
         (file, time) => {
             let mut items =
                 [Item::Marker, Item::Incomplete, Item::Images, Item::Cluster].into_iter();
@@ -283,5 +364,7 @@ fn parse(path: &str) -> Option<(&str, Timestamp, Item)> {
 
 #[cfg(test)]
 mod data_tests;
+#[cfg(test)]
+mod difference_tests;
 #[cfg(test)]
 mod tests;

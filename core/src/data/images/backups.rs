@@ -98,7 +98,7 @@ pub fn to_sweep(
     sets: &[BackupSet],
     good: Timestamp,
 ) -> (BTreeSet<Digest>, Vec<String>) {
-    let is_whole = sets.iter().any(|set| set.time == good && set.is_complete());
+    let is_whole = sets.iter().any(|set| set.time == good && set.has_cluster());
     let needed = to_save(state);
     let layers = entries
         .iter()

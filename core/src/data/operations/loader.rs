@@ -134,7 +134,7 @@ impl Loader {
         let mut marks = self.parent.spec.backup_marks();
         match marks.find(|(source, _)| bind_slot(source, &self.parent, self.slot) == volume)? {
             (_, BackupMethod::Dump(dump)) => dump.load,
-            (_, BackupMethod::Files) => None,
+            (_, BackupMethod::Live | BackupMethod::Files) => None,
         }
     }
 

@@ -9,8 +9,8 @@
 //!
 //! | phase | backup | restore | move |
 //! |---|---|---|---|
-//! | Preparing | count the files | unpack and verify next to the volume | copy next to the target's volume |
-//! | Stopped | read into a spool | for a dump: the [`loader`] | copy what has changed |
+//! | Preparing | read into a spool | unpack and verify next to the volume | copy next to the target's volume |
+//! | Stopped | read what has changed | for a dump: the [`loader`] | copy what has changed |
 //! | Installing | – | rename the directories | rename the directories |
 //!
 //! The manager that got the request is the *driver*. It passes the data on, proposes `Hold` and `Install`, and renews a
@@ -21,6 +21,7 @@
 //! replacements without a failure or a pause. The scheduler places no replacement, and records why.
 //! Before that, the driver waits for jobs and other work: see `work/mod.rs`.
 //! A service with a primary is restored without a stop: see [`members`].
+//! Live backups and the restore of a path stop nothing either: see [`live`].
 //!
 //! # Invariants
 //!
@@ -50,6 +51,9 @@
 //! If the source of an abandoned move is lost before that clean-up, the target has the last copy. It then completes the
 //! installation instead. The owner stays, because tasks may have written there since: the user chooses.
 
+pub mod live;
+#[cfg(test)]
+mod live_tests;
 pub mod loader;
 #[cfg(test)]
 mod loader_tests;

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use crate::backup_schedule::mounts_of;
 use crate::model::{
     Availability, Node, NodeId, NodeState, Operation, OperationId, OperationKind, OperationPhase,
     Role, RuntimeKind, Service, Task, TaskState, Timestamp, Version, Volume,
@@ -262,9 +263,42 @@ pub fn running_user<'a>(state: &'a State, name: &str) -> Result<&'a Task, Refuse
     let first = users.into_iter().min_by_key(|task| task.slot);
     first.ok_or_else(|| {
         Refused(format!(
-            "no task with volume {name} is running, so the command has no container: start its service first"
+            "a dump needs a running task, but {}",
+            idle_reason(state, name)
         ))
     })
+}
+
+/// Why no task with a volume is running, and what to do.
+pub(super) fn idle_reason(state: &State, name: &str) -> String {
+    if let Some(operation) = state
+        .operation_on(name)
+        .filter(|operation| operation.kind.stops_tasks())
+    {
+        return format!(
+            "the {} of volume {name} is in progress: try again when it has finished",
+            operation.kind
+        );
+    }
+    let users = mounts_of(state, name).filter(|(service, _)| !service.removing);
+    let Some((service, _)) =
+        users.min_by_key(|(service, mount)| (service.spec.mode.is_job(), mount.read_only))
+    else {
+        return format!("no service mounts volume {name}: deploy its service first");
+    };
+    let name = &service.spec.name;
+    if service.spec.mode.replicas() == Some(0) {
+        return format!("service {name} has 0 replicas: start it first");
+    }
+    let mut members = state.tasks_of(&service.id).filter(|task| task.is_member());
+    let exits =
+        members.any(|task| task.restart.failures > 0 || task.status.state == TaskState::Failed);
+    let condition = if exits {
+        "keeps exiting"
+    } else {
+        "is not running"
+    };
+    format!("service {name} {condition}: see `swarmlet service ps {name}`")
 }
 
 /// The host name of a node, for messages.
@@ -291,8 +325,11 @@ fn tying<'a>(state: &'a State, name: &str) -> Option<&'a Volume> {
 }
 
 /// The node that has a volume, if it can be asked for the data.
-fn owner<'a>(state: &'a State, name: &str) -> Result<&'a Node, Refused> {
+pub(super) fn owner<'a>(state: &'a State, name: &str) -> Result<&'a Node, Refused> {
     let Some(volume) = record(state, name)? else {
+        refuse(mounts_of(state, name).any(|(_, mount)| mount.is_shared_volume()).then(|| {
+            format!("volume {name} is on shared storage, which belongs to no node: to back it up, use --live")
+        }))?;
         return Err(Refused(format!(
             "no service has used a local volume {name}: see `swarmlet volume ls`"
         )));
@@ -328,7 +365,10 @@ pub fn companions(state: &State, name: &str) -> Vec<String> {
 }
 
 /// No copy of a volume in doubt counts as its data.
-fn check_certain(state: &State, mut names: impl Iterator<Item = String>) -> Result<(), Refused> {
+pub(super) fn check_certain(
+    state: &State,
+    mut names: impl Iterator<Item = String>,
+) -> Result<(), Refused> {
     refuse(names.find_map(|name| crate::volumes::doubt(state, &name)))
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::FindingLevel::{self, Problem, Warning};
 use super::{BACKUP, Finding, counted};
-use crate::model::{BackupSchedule, Operation, Task, Timestamp, Volume};
+use crate::model::{BackupMethod, BackupSchedule, LastBackup, Operation, Task, Timestamp, Volume};
 use crate::moment::ago;
 use crate::operations::members::{
     MemberVolumes, backup_name, backup_record, incomplete_data, restore_advice,
@@ -30,14 +30,15 @@ pub(super) fn find(state: &State, now: Timestamp) -> Vec<Finding> {
     let mut found = Vec::new();
     for volume in state.volumes().filter(|it| !it.is_per_node) {
         found.extend(absent(state, volume, &in_use, now));
-        found.extend(shrunk(state, volume));
     }
+    found.extend(last_backups(state));
     found.extend(MemberVolumes::all(state).filter_map(|members| incomplete(members, now)));
     if let Some(schedule) = state.backup_schedule() {
         let is_true =
             |age: &Finding| age.level != FindingLevel::Ok || schedule.missing_set().is_none();
         found.extend(Some(age(schedule, now)).filter(is_true));
         found.extend(lost(schedule, now));
+        found.extend(without_base(schedule, now));
         found.extend(failing(schedule));
         found.extend(unmarked(state, &in_use));
     }
@@ -113,15 +114,71 @@ fn incomplete(members: MemberVolumes<'_>, now: Timestamp) -> Option<Finding> {
     )
 }
 
-fn shrunk(state: &State, volume: &Volume) -> Option<Finding> {
-    let backup = volume.last_backup.as_ref()?;
-    let (before, bytes) = (backup.shrunk_from?, backup.bytes);
-    backup_record(state, &volume.name).filter(|record| record.name == volume.name)?;
-    let name = backup_name(state, &volume.name);
+fn last_backups(state: &State) -> Vec<Finding> {
+    let is_own = |volume: &&Volume| {
+        volume.last_backup.is_some()
+            && !volume.is_per_node
+            && backup_record(state, &volume.name).is_some_and(|record| record.name == volume.name)
+    };
+    let local = state.volumes().filter(is_own);
+    let local = local.filter_map(|volume| {
+        Some((
+            backup_name(state, &volume.name),
+            volume.last_backup.as_ref()?,
+        ))
+    });
+    let shared = state
+        .backup_schedule()
+        .into_iter()
+        .flat_map(|schedule| &schedule.shared_volumes);
+    let all = local.chain(shared.map(|note| (note.volume.clone(), &note.backup)));
+    let found =
+        all.flat_map(|(name, backup)| [shrunk(&name, backup), live_database(state, &name, backup)]);
+    found.flatten().collect()
+}
+
+fn live_database(state: &State, name: &str, backup: &LastBackup) -> Option<Finding> {
+    let files = backup.database_files.as_ref()?;
+    backup_schedule::marked(state)
+        .remove(name)
+        .filter(|method| *method == BackupMethod::Live)?;
+    let remedy = if state.volume(name).is_some() {
+        "if a task writes to them, write `x-backup: true`, or move the database to a separate volume with a dump"
+    } else {
+        "if a task writes to them, move the database to a local volume with a dump"
+    };
+    let text = format!(
+        "the live backup of volume {name} has database files, which may not restore: {files}"
+    );
+    Some(Warning.of(BACKUPS, text, remedy).posted(
+        "backup-database",
+        &format!("volume {name}"),
+        Some(backup.at),
+    ))
+}
+
+fn without_base(schedule: &BackupSchedule, now: Timestamp) -> Option<Finding> {
+    let sets = &schedule.observed.as_ref()?.sets_without_base;
+    let (newest, place) = (sets.first()?, &schedule.destination);
+    let found = Warning.of(
+        BACKUPS,
+        format!("{place} has lost the full backup that is the base of these backup sets: {}", sets.join(", ")),
+        "make sure that nothing else deletes old backup sets, then run `swarmlet cluster backups run`; this warning ends \
+         when the incomplete sets expire",
+    );
+    Some(
+        found
+            .posted("backup-base-lost", "cluster", Some(now))
+            .numbered(newest),
+    )
+}
+
+fn shrunk(name: &str, backup: &LastBackup) -> Option<Finding> {
+    let (before, bytes) = (backup.shrunk_from?, backup.compared_bytes());
     let found = Warning.of(
         BACKUPS,
         format!("the last backup of volume {name} has shrunk from {before} to {bytes} bytes"),
-        &format!("check the data and the dump command; if nothing is missing, and no other volume needs them, delete the \
+        &format!("check the data and the dump command; if nothing is missing, and no other volume or later set needs them, delete the \
          larger backup sets from before {} listed by `swarmlet cluster backups ls`", backup.at),
     );
     let found = found.posted("backup-shrunk", &format!("volume {name}"), Some(backup.at));

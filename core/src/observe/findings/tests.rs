@@ -221,6 +221,31 @@ fn a_volume_in_doubt_and_a_backup_that_has_shrunk_are_posted() {
 }
 
 #[test]
+fn a_database_file_is_posted_while_its_volume_is_backed_up_live() {
+    let mut world = database();
+    edit_volume(&mut world, |volume| {
+        volume.last_backup = Some(LastBackup {
+            database_files: Some("notes.db".to_owned()),
+            ..LastBackup::default()
+        });
+    });
+    for (value, expected) in [
+        (
+            "live",
+            &["backup-database: the live backup of volume data"][..],
+        ),
+        ("files", &[]),
+    ] {
+        world.update(1, |spec| {
+            spec.labels
+                .extend([("swarmlet.backup.data".to_owned(), value.to_owned())])
+        });
+        world.settle();
+        check(&world, 0, expected);
+    }
+}
+
+#[test]
 fn backups_that_hang_fail_or_leave_a_volume_out_are_found() {
     let mut world = database();
     let settings = Settings {

@@ -255,7 +255,7 @@ fn inherit_marks(state: &State, target: &Deployment, specs: &mut [ServiceSpec]) 
     for Service { spec: later, .. } in state.services_of(&target.stack) {
         let earlier = target.spec_of(&later.name);
         for (source, _) in later.backup_marks() {
-            let stays = earlier.is_some_and(|it| it.can_mark(source));
+            let stays = earlier.is_some_and(|earlier| earlier.can_mark_like(later, source));
             if !stays && !specs.iter().any(|spec| spec.marks(source)) {
                 for spec in specs.iter_mut() {
                     spec.keep_mark(later, source);

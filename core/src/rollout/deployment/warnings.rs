@@ -85,7 +85,7 @@ fn ended_backups(
         for (source, _) in old.backup_marks() {
             let is_replaced = wanted
                 .iter()
-                .any(|it| it.name == old.name || it.can_mark(source));
+                .any(|new| new.name == old.name || new.can_mark_like(old, source));
             if is_replaced && !wanted.iter().any(|it| it.marks(source)) {
                 warnings.insert(format!(
                     "this deployment stops the scheduled backups of volume {source}: {advice}"

@@ -18,7 +18,7 @@ mod files;
 mod tests;
 mod transfer;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -174,7 +174,17 @@ impl Store {
 
     /// The backup sets below a prefix, oldest first.
     pub async fn sets(&self, location: &Location) -> Result<Vec<BackupSet>, StoreError> {
-        Ok(backup_sets::sets(location, &self.list(location).await?))
+        let mut sets = backup_sets::sets(location, &self.list(location).await?);
+        // The listing of one set does not show its bases.
+        if let Some(set) = sets.iter_mut().find(|set| set.location == *location) {
+            let mut bases = Vec::new();
+            for time in BTreeSet::from_iter(set.bases().map(|(_, time)| time)) {
+                let base = backup_sets::sibling_set(location, 0, time);
+                bases.extend(backup_sets::sets(&base, &self.list(&base).await?));
+            }
+            set.check_bases(&bases);
+        }
+        Ok(sets)
     }
 
     /// Tries whether [`put`](Self::put) can write this file or object, and leaves nothing there.

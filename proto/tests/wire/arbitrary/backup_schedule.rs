@@ -60,8 +60,14 @@ pub(crate) fn schedule() -> BoxedStrategy<Option<BackupSchedule>> {
             last_failure,
             failures,
             observed,
+            shared_volumes: Vec::new(),
         },
     );
+    let shared = proptest::collection::vec(super::operation::backup_note(), 0..2);
+    let schedule = (schedule, shared).prop_map(|(schedule, shared_volumes)| BackupSchedule {
+        shared_volumes,
+        ..schedule
+    });
     option::of(schedule).boxed()
 }
 
@@ -99,6 +105,7 @@ fn observed() -> BoxedStrategy<DestinationState> {
     )
         .prop_map(
             |(mounts, missing, lost, missing_backups)| DestinationState {
+                sets_without_base: mounts.keys().cloned().collect(),
                 mounts,
                 missing,
                 lost,

@@ -87,6 +87,8 @@ pub(super) fn backup_note() -> impl Strategy<Value = BackupNote> {
             data,
             backup: LastBackup {
                 warnings: vec![location.clone()],
+                restored_bytes: shrunk_from,
+                database_files: Some(location.clone()),
                 at,
                 location,
                 bytes,

@@ -255,6 +255,8 @@ fn the_advice_about_a_lost_host_begins_with_the_backup() {
     ] {
         Arc::make_mut(world.state.volumes.get_mut("data").unwrap()).last_backup =
             Some(LastBackup {
+                restored_bytes: None,
+                database_files: None,
                 is_dump: false,
                 warnings: Vec::new(),
                 at: Timestamp(0),

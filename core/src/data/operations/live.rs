@@ -1,0 +1,142 @@
+//! Decides where the files of a volume are read or written while its tasks run: for a live backup, or for `--path`.
+//!
+//! A volume with a driver or options has its files on a node only while a container there uses it.
+
+use super::plan::{Plan, Refused, check_certain, idle_reason, owner, refuse};
+use crate::backup_schedule::mounts_of;
+use crate::model::{Database, Node, OperationKind, TaskState};
+use crate::rules::{LIVE_BACKUPS, is_in_force};
+use crate::state::State;
+
+/// Whether the engine mounts the files of a volume from elsewhere, so that its directory cannot be replaced.
+#[must_use]
+pub fn is_mounted(state: &State, name: &str) -> bool {
+    let recorded = state
+        .volume(name)
+        .and_then(|volume| state.reported_volume(&volume.node, name));
+    recorded.map_or_else(
+        || mounts_of(state, name).any(|(_, mount)| !mount.options.volume.driver.is_plain()),
+        |copy| copy.driver != 0,
+    )
+}
+
+/// The known database that any service keeps in a volume.
+#[must_use]
+pub fn database_in(state: &State, name: &str) -> Option<Database> {
+    mounts_of(state, name).find_map(|(service, mount)| service.spec.database_in(&mount.source))
+}
+
+/// Whether a task that mounts a volume runs on a node.
+fn runs_on(state: &State, name: &str, node: &Node) -> bool {
+    let mut running = state
+        .tasks_on(&node.id)
+        .filter(|task| task.status.state == TaskState::Running);
+    running.any(|task| {
+        let mut mounts = task
+            .spec
+            .containers
+            .iter()
+            .flat_map(|container| &container.mounts);
+        let service = state.service(&task.service).filter(|_| task.is_member());
+        service.is_some_and(|service| {
+            mounts.any(|mount| service.volume_of_slot(&mount.source, task.slot) == name)
+        })
+    })
+}
+
+/// The node that has the files of a volume now.
+///
+/// # Errors
+/// There is none, or a restore is replacing the files.
+pub fn live_node<'a>(state: &'a State, name: &str) -> Result<&'a Node, Refused> {
+    let is_restored = state
+        .operation_on(name)
+        .is_some_and(|other| other.kind == OperationKind::Restore);
+    refuse(is_restored.then(|| idle_reason(state, name)))?;
+    let is_mounted = is_mounted(state, name);
+    let mut nodes = if is_mounted && state.volume(name).is_none() {
+        // A node may have an older local volume of this name.
+        let is_shared = |node: &Node| {
+            state
+                .reported_volume(&node.id, name)
+                .is_none_or(|copy| copy.is_shared)
+        };
+        Vec::from_iter(
+            state
+                .nodes()
+                .filter(|node| node.is_ready() && is_shared(node)),
+        )
+    } else {
+        check_certain(state, [name.to_owned()].into_iter())?;
+        vec![owner(state, name)?]
+    };
+    nodes.retain(|node| !is_mounted || runs_on(state, name, node));
+    let node = nodes
+        .into_iter()
+        .max_by_key(|node| node.description.schema)
+        .ok_or_else(|| {
+            Refused(format!(
+                "Docker mounts volume {name} only for a running task, but {}",
+                idle_reason(state, name)
+            ))
+        })?;
+    refuse((!can_copy_live(state, node)).then(|| {
+        format!(
+            "this needs a newer version of swarmlet on {} and on all managers: finish the upgrade",
+            node.description.hostname
+        )
+    }))?;
+    Ok(node)
+}
+
+/// Whether a node and all managers know the requests for volumes that are in use.
+#[must_use]
+pub fn can_copy_live(state: &State, node: &Node) -> bool {
+    is_in_force(state, LIVE_BACKUPS) && node.description.schema >= LIVE_BACKUPS
+}
+
+/// Chooses the node for a live backup. That needs no operation, so it delays no move from a terminating host.
+///
+/// # Errors
+/// The volume has a database, or no node has its files.
+pub fn plan_live_backup<'a>(state: &'a State, name: &str) -> Result<&'a Node, Refused> {
+    refuse(database_in(state, name).map(|database| {
+        let dump = database.pair().unwrap_or("COMMAND");
+        format!(
+            "volume {name} has the data of {}, which a live backup would copy inconsistently: make a dump instead, with \
+             --dump {dump} or x-backup",
+            database.name
+        )
+    }))?;
+    live_node(state, name)
+}
+
+/// Plans the restore of a path. The operation stops no task, and only keeps other operations away.
+///
+/// # Errors
+/// The volume has a database, or no node has its files.
+pub fn plan_path_restore<'a>(state: &'a State, name: &str) -> Result<(Plan, &'a Node), Refused> {
+    refuse(database_in(state, name).map(|database| {
+        format!(
+            "volume {name} has the data of {}, and single files would damage that database: restore without --path, or \
+             get the data with `swarmlet volume export {name} >FILE`",
+            database.name
+        )
+    }))?;
+    let plan = Plan {
+        kind: OperationKind::Load,
+        volumes: vec![name.to_owned()],
+        source: state.volume(name).map(|volume| volume.node.clone()),
+        target: None,
+    };
+    Ok((plan, live_node(state, name)?))
+}
+
+/// Plans an operation that only [keeps the sets](crate::backup_sets::is_being_read) while a backup is exported.
+#[must_use]
+pub fn plan_export() -> Plan {
+    Plan {
+        kind: OperationKind::Verify,
+        ..super::plan_question()
+    }
+}
