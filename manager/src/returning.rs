@@ -20,7 +20,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::leader::leads;
 use crate::raft::Raft;
-use crate::volumes::{VolumeRestore, Volumes};
+use crate::volumes::{VolumeRestore, Volumes, open_stored};
 use crate::{clock, cluster_backup, notifier, propose};
 
 const ROUND: Duration = Duration::from_millis(500);
@@ -224,7 +224,9 @@ impl Fetcher {
         let saved = history
             .of_present_data()
             .ok_or("the backup of the volume's current data no longer exists")?;
-        let download = store.get(&saved.location).await.map_err(text)?;
+        let opened = open_stored(&store, &saved.location, &key)
+            .await
+            .map_err(text)?;
         // S3 may have been slow, and another restore may have given the volume to a node meanwhile.
         let now = self.raft.state();
         if !next_return(&now).any(|next| next == NextReturn::Restore(lost)) {
@@ -234,7 +236,7 @@ impl Fetcher {
             is_automatic: true,
             ..VolumeRestore::of(&lost.name)
         };
-        let done = self.volumes.restore(&request, &key, download.blocking());
+        let done = self.volumes.restore_opened(&request, opened);
         let done = done.await.map_err(text)?;
         tracing::warn!("{}", done.summary);
         for warning in done.warnings {

@@ -186,9 +186,11 @@ pub static RPCS: &[Rpc] = &[
     row("BackupSchedules/RequestBackup",    Managers,         Admin,  Changes, Leader),
     row("BackupSchedules/TryBucket",        Managers,         Admin,  Changes, Leader),
     row("VolumeData/BackUp",                Managers,         Admin,  Changes, AnyManager),
+    row("VolumeData/BackUpLive",            Managers,         Admin,  Changes, AnyManager),
     row("VolumeData/Recover",               Managers,         Admin,  Changes, AnyManager),
     row("VolumeData/Relocate",              Managers,         Admin,  Changes, AnyManager),
     row("VolumeData/Restore",               Managers,         Admin,  Changes, AnyManager),
+    row("VolumeData/Retrieve",              Managers,         Admin,  Changes, AnyManager),
     row("VolumeData/ProposeOperation",      Managers,         Admin,  Changes, LeaderDirectly),
     row("Restores/ProposeRestore",          Managers,         Closed, Changes, LeaderDirectly),
 

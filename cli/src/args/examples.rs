@@ -63,6 +63,7 @@ const EXAMPLES: &[(&str, &str)] = &[
     ("volume rm", "shop_data"),
     ("volume backup", "shop_data shop.backup"),
     ("volume restore", "--node host2 shop_data shop.backup"),
+    ("volume export", "--set 20261226T031500Z shop_data"),
     ("volume verify", "shop_data"),
     ("volume move", "shop_data host2"),
     ("image push", "shop:42"),

@@ -22,7 +22,7 @@ const COMMON_FLAGS: [(&str, &[&str]); 9] = [
     ("service update", &["replicas", "image", "env-add", "env-rm", "publish-add", "publish-rm", "force", "dry-run", "detach"]),
     ("stack deploy", &["compose-file", "env-file", "prune", "rollback-on-failure", "detach", "with-registry-auth", "dry-run"]),
     ("cluster update", &["managers", "notify", "backup-to", "backup-interval", "backup-at", "backup-keep", "backup-verify"]),
-    ("volume restore", &["node", "yes", "set", "key-file"]),
+    ("volume restore", &["path", "node", "yes", "set", "from", "key-file"]),
     ("init", &["advertise-addr", "listen-addr", "managers", "default-addr-pool", "force-new-cluster"]),
     ("join", &["token", "token-file", "advertise-addr", "listen-addr", "aws"]),
     ("doctor", &["format", "join", "token-file", "advertise-addr"]),

@@ -101,8 +101,8 @@ pub(crate) use top::{TopArgs, UiArgs};
 pub(crate) use update::{ServiceRollbackArgs, ServiceUpdateArgs};
 pub(crate) use volume::{VolumeCommand, VolumeInspectArgs, VolumeLsArgs, VolumeRmArgs};
 pub(crate) use volume_data::{
-    SavedVolume, StopFlags, VolumeBackupArgs, VolumeDataCommand, VolumeMoveArgs, VolumeRestoreArgs,
-    VolumeVerifyArgs,
+    LoadFlags, SavedVolume, StopFlags, VolumeBackupArgs, VolumeDataCommand, VolumeExportArgs,
+    VolumeMoveArgs, VolumeRestoreArgs, VolumeVerifyArgs,
 };
 pub(crate) use wait::WaitFlags;
 

@@ -1,8 +1,9 @@
-//! `volume backup/restore/verify/move`.
+//! `volume backup/restore/export/verify/move`.
 
-use std::path::PathBuf;
+use std::path::{Component, PathBuf};
 use std::time::Duration;
 
+use clap::builder::{NonEmptyStringValueParser, PathBufValueParser, TypedValueParser};
 use clap::{Args, Subcommand};
 use swarmlet_core::model::Location;
 
@@ -14,15 +15,20 @@ use crate::values::duration;
 pub(crate) enum VolumeDataCommand {
     /// Write an encrypted backup of a volume
     ///
-    /// The tasks that use the volume stop while its files are read, unless you pass --dump. They start again even if
-    /// the backup fails.
+    /// The tasks that use the volume stop while the last changes are read, unless you pass --live or --dump. They start
+    /// again even if the backup fails.
     Backup(VolumeBackupArgs),
     /// Replace the data of a volume with a backup or a tar archive
     ///
     /// Nothing changes until all data is on the node and verified. The volume does not have to exist, and its host may
     /// be lost. A dump is loaded into an empty volume while clients cannot reach the service, and the previous data is
-    /// kept.
+    /// kept. With --path, only one file or folder is restored.
     Restore(VolumeRestoreArgs),
+    /// Write the content of a backup to standard output
+    ///
+    /// The output is the plain dump, or a tar archive of the files. It is not encrypted, and is complete only if the
+    /// command succeeds.
+    Export(VolumeExportArgs),
     /// Test a backup by restoring it to a temporary volume
     ///
     /// The temporary volume is removed afterwards, and no task stops. A dump is loaded by a task that has no network,
@@ -43,6 +49,9 @@ pub(crate) struct VolumeBackupArgs {
     /// File on this computer, or a prefix in a bucket that the manager can write to
     #[arg(value_name = "FILE|s3://BUCKET/PREFIX")]
     pub(crate) location: Location,
+    /// Copy the files without stopping a task; not for databases
+    #[arg(long, conflicts_with = "dump")]
+    pub(crate) live: bool,
     /// Back up a dump instead of files: postgres, mariadb or a shell command
     ///
     /// The command runs in a task that uses the volume, and its output is stored.
@@ -74,6 +83,14 @@ pub(crate) struct SavedVolume {
     /// `cluster backups ls` lists the backup sets.
     #[arg(long, value_name = "SET", help_heading = "The backup")]
     pub(crate) set: Option<String>,
+    /// File that contains the backup key, for a backup of another cluster
+    #[arg(long, value_name = "PATH", help_heading = "The backup")]
+    pub(crate) key_file: Option<PathBuf>,
+}
+
+/// How a backup becomes the files of a volume.
+#[derive(Debug, Args)]
+pub(crate) struct LoadFlags {
     /// How to load a dump: postgres, mariadb or a shell command
     ///
     /// The default is the command saved in the backup, or the volume's backup setting.
@@ -89,9 +106,16 @@ pub(crate) struct SavedVolume {
     /// This also accepts a file backup without the data of the image's VOLUME.
     #[arg(long, help_heading = "The backup")]
     pub(crate) allow_empty: bool,
-    /// File that contains the backup key, for a backup of another cluster
-    #[arg(long, value_name = "PATH", help_heading = "The backup")]
-    pub(crate) key_file: Option<PathBuf>,
+}
+
+/// `volume export`.
+#[derive(Debug, Args)]
+pub(crate) struct VolumeExportArgs {
+    #[command(flatten)]
+    pub(crate) saved: SavedVolume,
+    /// Do not show progress
+    #[arg(short, long)]
+    pub(crate) quiet: bool,
 }
 
 /// `volume verify`.
@@ -99,6 +123,8 @@ pub(crate) struct SavedVolume {
 pub(crate) struct VolumeVerifyArgs {
     #[command(flatten)]
     pub(crate) saved: SavedVolume,
+    #[command(flatten)]
+    pub(crate) loading: LoadFlags,
     /// Node for the temporary volume
     ///
     /// The default is the node with the fewest tasks that can run the volume's services.
@@ -114,6 +140,17 @@ pub(crate) struct VolumeVerifyArgs {
 pub(crate) struct VolumeRestoreArgs {
     #[command(flatten)]
     pub(crate) saved: SavedVolume,
+    #[command(flatten)]
+    pub(crate) loading: LoadFlags,
+    /// Restore only this file or folder, without stopping a task
+    ///
+    /// The path begins at the top of the volume. Nothing is deleted, and links are not followed.
+    #[arg(long, value_name = "PATH", value_parser = PathBufValueParser::new().try_map(inner_path))]
+    #[arg(conflicts_with_all = ["node", "load", "load_with", "skip_failed", "allow_empty", "no_safety_dump"])]
+    pub(crate) path: Option<PathBuf>,
+    /// Use the backup of this other volume
+    #[arg(long, value_name = "VOLUME", value_parser = NonEmptyStringValueParser::new(), help_heading = "The backup")]
+    pub(crate) from: Option<String>,
     /// Node to restore the volume to [default: the volume's node]
     ///
     /// If the volume's node is down or removed, the default is a node that can run the volume's services.
@@ -193,4 +230,13 @@ fn command(text: &str) -> Result<String, &'static str> {
         "" => Err("expected a shell command, postgres or mariadb"),
         text => Ok(text.to_owned()),
     }
+}
+
+fn inner_path(path: PathBuf) -> Result<PathBuf, &'static str> {
+    let is_inside = path
+        .components()
+        .all(|name| matches!(name, Component::Normal(_) | Component::CurDir));
+    is_inside.then_some(path).ok_or(
+        "expected a path from the top of the volume, without \"..\", such as images/logo.png",
+    )
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use swarmlet_core::backup_sets::{set_location, time_name};
-use swarmlet_core::model::{BackupSchedule, ClusterId, Timestamp};
+use swarmlet_core::model::{BackupNote, BackupSchedule, ClusterId, Timestamp};
 use swarmlet_proto::v1;
 
 use super::backup_key;
@@ -30,7 +30,7 @@ pub(crate) async fn run(command: BackupsCommand, client: &Client) -> Result<()> 
             let location = args.location.map(|it| it.to_string()).unwrap_or_default();
             let request = v1::ListBackupsRequest { location };
             let answer = call(client.backup_schedules().list_backups(request)).await?;
-            let rows: Vec<BackupRow> = answer.sets.into_iter().map(Into::into).collect();
+            let rows = BackupRow::all(&answer.sets);
             Ok(print(&list(&rows, Style::of(&args.printed))?)?)
         }
         BackupsCommand::Run(args) => {
@@ -188,20 +188,71 @@ async fn wait(client: &Client, wanted: Timestamp) -> Result<()> {
                     schedule.destination
                 );
             }
-            let mut volumes = client.volumes(None).await?;
-            // The members of a service with a primary share one backup.
-            volumes.dedup_by(|one, other| one.last_backup == other.last_backup);
-            for volume in volumes {
-                let backup = volume.last_backup.filter(|it| it.at >= good.set);
-                for warning in backup.into_iter().flat_map(|it| it.warnings) {
-                    eprintln!("WARNING: volume {}: {warning}", volume.name);
-                }
-            }
+            warn_of_backups(client, &schedule.shared_volumes, good.set).await?;
         }
         match (failure, good) {
-            (Some(failure), _) => bail!("{}", failure.reason),
+            (Some(failure), None) => {
+                let set = set_location(&schedule.destination, &cluster, failure.set);
+                // If the destination cannot be listed, the failure says why.
+                if let Ok(Some(saved)) = saved_part(client, set.to_string()).await {
+                    print(&saved)?;
+                    warn_of_backups(client, &schedule.shared_volumes, failure.set).await?;
+                }
+                bail!("{}", failure.reason)
+            }
+            (Some(failure), Some(_)) => bail!("{}", failure.reason),
             (None, Some(_)) => return Ok(()),
             (None, None) => tokio::time::sleep(POLL).await,
         }
     }
+}
+
+async fn warn_of_backups(client: &Client, shared: &[BackupNote], since: Timestamp) -> Result<()> {
+    let mut volumes = client.volumes(None).await?;
+    // The members of a service with a primary share one backup.
+    volumes.dedup_by(|one, other| one.last_backup == other.last_backup);
+    let local = volumes
+        .iter()
+        .filter_map(|volume| Some((&volume.name, volume.last_backup.as_ref()?)));
+    for (name, backup) in local.chain(shared.iter().map(|note| (&note.volume, &note.backup))) {
+        for warning in backup.warnings.iter().filter(|_| backup.at >= since) {
+            eprintln!("WARNING: volume {name}: {warning}");
+        }
+    }
+    Ok(())
+}
+
+/// Says what an incomplete set has, unless it is empty.
+async fn saved_part(client: &Client, location: String) -> Result<Option<String>> {
+    let mut schedules = client.backup_schedules();
+    let set = call(schedules.list_backups(v1::ListBackupsRequest { location }))
+        .await?
+        .sets
+        .pop();
+    let mut missing = call(schedules.inspect_backups(v1::InspectBackupsRequest::default()))
+        .await?
+        .marked;
+    Ok(set
+        .filter(|set| set.has_cluster || !set.volumes.is_empty())
+        .map(|set| {
+            missing.retain(|name| !set.volumes.contains(name));
+            let (saved, cluster) = (
+                set.volumes.len(),
+                if set.has_cluster {
+                    "the cluster and "
+                } else {
+                    ""
+                },
+            );
+            let names = if saved > 0 {
+                format!(" ({})", set.volumes.join(", "))
+            } else {
+                String::new()
+            };
+            let all = counted(saved + missing.len(), "volume");
+            format!(
+                "Backed up {cluster}{saved} of {all}{names} to {}. The set is incomplete.\n",
+                set.location
+            )
+        }))
 }

@@ -1,6 +1,7 @@
 //! The commands. Each one turns its arguments into a validated request, makes one call, and
 //! prints the result.
 
+mod backup_file;
 mod backup_images;
 pub(crate) mod backup_key;
 pub(crate) mod backup_schedule;

@@ -38,7 +38,12 @@ fn names(command: &mut VolumeCommand) -> Vec<&mut String> {
         VolumeCommand::Rm(args) => args.volumes.iter_mut().collect(),
         VolumeCommand::Use(args) => vec![&mut args.volume],
         VolumeCommand::Data(VolumeDataCommand::Backup(args)) => vec![&mut args.volume],
-        VolumeCommand::Data(VolumeDataCommand::Restore(args)) => vec![&mut args.saved.volume],
+        VolumeCommand::Data(VolumeDataCommand::Restore(args)) => args
+            .from
+            .iter_mut()
+            .chain([&mut args.saved.volume])
+            .collect(),
+        VolumeCommand::Data(VolumeDataCommand::Export(args)) => vec![&mut args.saved.volume],
         VolumeCommand::Data(VolumeDataCommand::Verify(args)) => vec![&mut args.saved.volume],
         VolumeCommand::Data(VolumeDataCommand::Move(args)) => vec![&mut args.volume],
     }

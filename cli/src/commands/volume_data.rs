@@ -1,4 +1,4 @@
-//! `volume backup/restore/verify/move`. Files are read and written on this computer, and buckets by the manager.
+//! `volume backup/restore/export/verify/move`. Files are read and written on this computer, and buckets by the manager.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use prost::Message;
-use swarmlet_core::backup_schedule::dump_mark;
-use swarmlet_core::model::{Dump, LastBackup, Location, OperationPhase};
+use swarmlet_core::backup_schedule::mark_of;
+use swarmlet_core::model::{BackupMethod, Dump, LastBackup, Location, OperationPhase};
 use swarmlet_core::verdict::Aim;
 use swarmlet_proto::bulk::{self, Inlet, Link, Outlet, Part};
 use swarmlet_proto::v1::volume_progress::Kind;
@@ -16,7 +16,9 @@ use tokio::fs::{self, File, OpenOptions};
 use tokio::io::AsyncWriteExt;
 
 use super::{backup_key, volume_restore};
-use crate::args::{StopFlags, VolumeBackupArgs, VolumeDataCommand, VolumeMoveArgs};
+use crate::args::{
+    StopFlags, VolumeBackupArgs, VolumeDataCommand, VolumeMoveArgs, VolumeRestoreArgs,
+};
 use crate::client::{Client, call};
 use crate::output::print;
 use crate::progress::{self, Awaited};
@@ -29,6 +31,14 @@ pub(super) enum Ended {
     Question(String, Option<String>),
     /// Nothing has changed, because each of these sets could be meant.
     Choices(BTreeMap<String, String>),
+    /// Nothing has changed, because hard links need this path too. The name of the set follows.
+    Linked(Vec<u8>, Option<String>),
+}
+
+/// Where the body of a call goes.
+pub(super) enum Destination<'a> {
+    File(&'a mut NewFile),
+    Stdout(tokio::io::Stdout),
 }
 
 /// Runs a command on the data of a volume.
@@ -57,21 +67,21 @@ pub(super) async fn run(command: VolumeDataCommand, client: &Client) -> Result<(
                 Ok(()) = tokio::signal::ctrl_c() => None,
             };
             let Some(done) = done else {
-                eprintln!(
-                    "{}",
-                    match args.load {
-                        _ if loads_primary(&args.saved.volume, client).await =>
-                            "The restore continues, because it is already replacing the data: to follow it, run `swarmlet volume ls`",
-                        Some(_) =>
-                            "If loading the dump has started, it continues: to check, run `swarmlet volume ls`",
-                        None =>
-                            "The restore was interrupted. The volume is unchanged, unless all data had \
-                             already been transferred: to check, run `swarmlet volume ls`",
-                    }
-                );
+                eprintln!("{}", after_interruption(args, client).await);
                 std::process::exit(130);
             };
             (done.with_context(failed)?, &args.stop)
+        }
+        VolumeDataCommand::Export(args) => {
+            let failed = || format!("cannot export the backup of volume {}", args.saved.volume);
+            let done = volume_restore::export(args, client)
+                .await
+                .with_context(failed)?;
+            if !args.quiet {
+                eprintln!("{}", done.summary);
+            }
+            warn(&done);
+            return Ok(());
         }
         VolumeDataCommand::Verify(args) => {
             let failed = || format!("cannot verify the backup of volume {}", args.saved.volume);
@@ -102,6 +112,19 @@ pub(super) async fn run(command: VolumeDataCommand, client: &Client) -> Result<(
     wait(&done.services, flags, client).await
 }
 
+async fn after_interruption(args: &VolumeRestoreArgs, client: &Client) -> &'static str {
+    if args.path.is_some() {
+        "The restore was interrupted. Each file has its old or its restored content: to finish, repeat the command"
+    } else if loads_primary(&args.saved.volume, client).await {
+        "The restore continues, because it is already replacing the data: to follow it, run `swarmlet volume ls`"
+    } else if args.load.is_some() {
+        "If loading the dump has started, it continues: to check, run `swarmlet volume ls`"
+    } else {
+        "The restore was interrupted. The volume is unchanged, unless all data had already been transferred: to check, run \
+         `swarmlet volume ls`"
+    }
+}
+
 /// Whether a load has begun to replace the data of a service with a primary. A user who has pressed Ctrl-C waits only briefly.
 async fn loads_primary(name: &str, client: &Client) -> bool {
     let state = tokio::time::timeout(Duration::from_secs(2), super::copies::state(client)).await;
@@ -117,10 +140,14 @@ async fn loads_primary(name: &str, client: &Client) -> bool {
 
 fn report(done: &v1::VolumeDone) -> Result<()> {
     print(&format!("{}\n", done.summary))?;
+    warn(done);
+    Ok(())
+}
+
+fn warn(done: &v1::VolumeDone) {
     for warning in &done.warnings {
         eprintln!("WARNING: {warning}");
     }
-    Ok(())
 }
 
 async fn backup(args: &VolumeBackupArgs, client: &Client) -> Result<v1::VolumeDone> {
@@ -139,7 +166,7 @@ async fn backup(args: &VolumeBackupArgs, client: &Client) -> Result<v1::VolumeDo
         }
         Location::Bucket { .. } => None,
     };
-    if args.dump.is_none() {
+    if args.dump.is_none() && !args.live {
         offer_dump(args, client).await?;
     }
     let (output, frames) = bulk::outlet();
@@ -152,11 +179,16 @@ async fn backup(args: &VolumeBackupArgs, client: &Client) -> Result<v1::VolumeDo
         max_wait_ms: args.stop.max_wait_ms(),
     };
     output.send(&request).await?;
-    let mut link = Link::new(output, call(client.volume_data().back_up(frames)).await?);
+    let answer = if args.live {
+        call(client.volume_data().back_up_live(frames)).await?
+    } else {
+        call(client.volume_data().back_up(frames)).await?
+    };
+    let mut link = Link::new(output, answer);
     let Ended::Done(mut done) = follow(
         &mut link.input,
         &link.output,
-        file.as_mut(),
+        file.as_mut().map(Destination::File),
         args.stop.quiet,
     )
     .await?
@@ -172,11 +204,19 @@ async fn backup(args: &VolumeBackupArgs, client: &Client) -> Result<v1::VolumeDo
     Ok(done)
 }
 
-/// Names the dump of a volume's mark, and asks a user at a terminal before tasks stop for a copy of the files.
+/// Names the dump or the live copy of a volume's mark, and asks a user at a terminal before tasks stop for a copy of the files.
 async fn offer_dump(args: &VolumeBackupArgs, client: &Client) -> Result<()> {
     let name = &args.volume;
-    let Some(dump) = dump_mark(&client.services().await?, name) else {
-        return Ok(());
+    let (setting, flags) = match mark_of(&client.services().await?, name) {
+        Some(BackupMethod::Dump(dump)) => (
+            "a dump, but this command copies its files",
+            dump_flags(&dump),
+        ),
+        Some(BackupMethod::Live) => (
+            "live, but this command stops its tasks",
+            "--live".to_owned(),
+        ),
+        Some(BackupMethod::Files) | None => return Ok(()),
     };
     let mut tasks = client.tasks("", "").await?;
     tasks.retain(|task| task.is_member() && task.is_live() && task.volumes().contains(name));
@@ -184,17 +224,8 @@ async fn offer_dump(args: &VolumeBackupArgs, client: &Client) -> Result<()> {
     if tasks.is_empty() {
         return Ok(());
     }
-    let mut flags = format!("--dump {}", volume_restore::quoted(&dump.command));
-    if let Some(load) = dump
-        .load
-        .as_ref()
-        .filter(|_| dump != Dump::new(&dump.command, None))
-    {
-        flags = format!("{flags} --load {}", volume_restore::quoted(load));
-    }
     eprintln!(
-        "WARNING: the backup setting of volume {name} is a dump, but this command copies its files: to keep its tasks \
-         running, add {flags}"
+        "WARNING: the backup setting of volume {name} is {setting}: to keep its tasks running, add {flags}"
     );
     let services = BTreeSet::from_iter(tasks.iter().map(|task| task.service_name.as_str()));
     let question = format!(
@@ -206,6 +237,18 @@ async fn offer_dump(args: &VolumeBackupArgs, client: &Client) -> Result<()> {
         "not confirmed; nothing has changed"
     );
     Ok(())
+}
+
+fn dump_flags(dump: &Dump) -> String {
+    let flags = format!("--dump {}", volume_restore::quoted(&dump.command));
+    match dump
+        .load
+        .as_ref()
+        .filter(|_| *dump != Dump::new(&dump.command, None))
+    {
+        Some(load) => format!("{flags} --load {}", volume_restore::quoted(load)),
+        None => flags,
+    }
 }
 
 async fn relocate(args: &VolumeMoveArgs, client: &Client) -> Result<v1::VolumeDone> {
@@ -223,7 +266,9 @@ async fn relocate(args: &VolumeMoveArgs, client: &Client) -> Result<v1::VolumeDo
         match follow(&mut link.input, &link.output, None, args.stop.quiet).await? {
             Ended::Done(done) => return Ok(done),
             Ended::Question(question, _) => confirm(&question).await?,
-            Ended::Choices(_) => bail!("the manager has asked for a backup instead"),
+            Ended::Choices(_) | Ended::Linked(..) => {
+                bail!("the manager has asked for a backup instead")
+            }
         }
         request.replace = true;
     }
@@ -238,11 +283,11 @@ pub(super) async fn confirm(question: &str) -> Result<()> {
     Ok(())
 }
 
-/// Prints notes, and writes a body into the file, until the call has a result.
+/// Prints notes, and writes a body to its destination, until the call has a result.
 pub(super) async fn follow(
     input: &mut Inlet,
     output: &Outlet,
-    mut file: Option<&mut NewFile>,
+    mut destination: Option<Destination<'_>>,
     quiet: bool,
 ) -> Result<Ended> {
     let mut set = None;
@@ -255,7 +300,7 @@ pub(super) async fn follow(
             ),
             false => error.into(),
         });
-        match (part?, &mut file) {
+        match (part?, &mut destination) {
             (Part::Message(bytes), _) => match v1::VolumeProgress::decode(bytes)?.kind {
                 Some(Kind::Note(note)) if !quiet => {
                     eprintln!("{note}");
@@ -265,6 +310,7 @@ pub(super) async fn follow(
                 }
                 Some(Kind::Question(question)) => return Ok(Ended::Question(question, set)),
                 Some(Kind::Choices(choices)) => return Ok(Ended::Choices(choices.sets)),
+                Some(Kind::Linked(path)) => return Ok(Ended::Linked(path, set)),
                 Some(Kind::SafetyDump(name)) => {
                     receive_safety_dump(input, &name).await?;
                     output.send(&v1::VolumeNothing {}).await?;
@@ -273,11 +319,18 @@ pub(super) async fn follow(
                 Some(Kind::Done(done)) => return Ok(Ended::Done(done)),
                 Some(Kind::Note(_)) | None => {}
             },
-            (Part::Data(data), Some(new)) => {
+            (Part::Data(data), Some(Destination::File(new))) => {
                 let written = new.file.write_all(&data).await;
                 written.with_context(|| format!("cannot write {}", new.path.display()))?;
             }
-            (Part::End, Some(new)) => new.is_complete = true,
+            (Part::End, Some(Destination::File(new))) => new.is_complete = true,
+            (Part::Data(data), Some(Destination::Stdout(stdout))) => stdout
+                .write_all(&data)
+                .await
+                .context("cannot write the output")?,
+            (Part::End, Some(Destination::Stdout(stdout))) => {
+                stdout.flush().await.context("cannot write the output")?
+            }
             (Part::Data(_) | Part::End, None) => bail!("the manager has sent unexpected data"),
         }
     }

@@ -1,30 +1,41 @@
-//! `volume restore/verify`: names or sends a backup, and lets the user answer the manager's questions.
+//! `volume restore/export/verify`: names or sends a backup, and lets the user answer the manager's questions.
 
 use std::collections::BTreeMap;
 use std::io::{self, IsTerminal};
 use std::pin::Pin;
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
+use swarmlet_core::backup_sets::names_object;
 use swarmlet_core::model::{Location, OperationKind};
 use swarmlet_core::operations::loader::retry_command;
 use swarmlet_proto::bulk::{self, Link, Outlet};
 use swarmlet_proto::v1;
-use tokio::fs::File;
 use tokio::io::{AsyncRead, AsyncReadExt};
 
-use super::volume_data::{Ended, bucket, confirm, follow};
-use crate::args::{SavedVolume, VolumeRestoreArgs, VolumeVerifyArgs};
+use super::backup_file::BackupFile;
+use super::volume_data::{Destination, Ended, bucket, confirm, follow};
+use crate::args::{LoadFlags, SavedVolume, VolumeExportArgs, VolumeRestoreArgs, VolumeVerifyArgs};
 use crate::client::{Client, call};
 
 pub(super) async fn restore(args: &VolumeRestoreArgs, client: &Client) -> Result<v1::VolumeDone> {
+    let is_single = |location: &Location| !location.is_bucket() || names_object(location);
+    ensure!(
+        args.from.is_none() || !args.saved.location.as_ref().is_some_and(is_single),
+        "--from chooses among stored backups, but the command also names one backup: remove one of the two"
+    );
     let request = v1::RestoreVolumeRequest {
+        path: args
+            .path
+            .as_ref()
+            .map(|path| path.as_os_str().as_encoded_bytes().to_vec()),
+        from: args.from.clone(),
         node: args.node.clone(),
         load: args.load.clone(),
         replace: args.yes,
         skips_safety_dump: args.no_safety_dump,
         max_stop_ms: args.stop.max_stop_ms(),
         max_wait_ms: args.stop.max_wait_ms(),
-        ..request(&args.saved)?
+        ..load_request(&args.saved, &args.loading)?
     };
     converse(request, &args.saved, args.stop.quiet, client).await
 }
@@ -33,17 +44,38 @@ pub(super) async fn verify(args: &VolumeVerifyArgs, client: &Client) -> Result<v
     let request = v1::RestoreVolumeRequest {
         node: args.node.clone(),
         is_rehearsal: true,
+        ..load_request(&args.saved, &args.loading)?
+    };
+    converse(request, &args.saved, args.quiet, client).await
+}
+
+pub(super) async fn export(args: &VolumeExportArgs, client: &Client) -> Result<v1::VolumeDone> {
+    ensure!(
+        !io::stdout().is_terminal(),
+        "standard output is a terminal: add >FILE, or pipe the output into a command"
+    );
+    let request = v1::RestoreVolumeRequest {
+        is_export: true,
         ..request(&args.saved)?
     };
     converse(request, &args.saved, args.quiet, client).await
+}
+
+fn load_request(saved: &SavedVolume, flags: &LoadFlags) -> Result<v1::RestoreVolumeRequest> {
+    Ok(v1::RestoreVolumeRequest {
+        load_with: flags.load_with.clone(),
+        skips_failed: flags.skip_failed,
+        allows_empty: flags.allow_empty,
+        ..request(saved)?
+    })
 }
 
 fn request(saved: &SavedVolume) -> Result<v1::RestoreVolumeRequest> {
     let location = saved.location.as_ref().map_or(Some(String::new()), bucket);
     ensure!(
         location.is_some() || saved.set.is_none(),
-        "--set cannot be combined with a local path: remove --set, and specify the backup file, as in \
-         DIRECTORY/20261226T031500Z/volumes/VOLUME.backup"
+        "--set cannot be combined with a local path: for the cluster's own backups, remove the path; otherwise remove \
+         --set, and specify the backup file, as in DIRECTORY/20261226T031500Z/volumes/VOLUME.backup"
     );
     let key = saved.key_file.as_ref().map(|path| {
         let key = crate::small_file::text(path);
@@ -53,9 +85,6 @@ fn request(saved: &SavedVolume) -> Result<v1::RestoreVolumeRequest> {
         name: saved.volume.clone(),
         location,
         set: saved.set.clone(),
-        load_with: saved.load_with.clone(),
-        skips_failed: saved.skip_failed,
-        allows_empty: saved.allow_empty,
         key: key.transpose()?,
         can_choose: true,
         ..v1::RestoreVolumeRequest::default()
@@ -76,6 +105,9 @@ async fn converse(
             Ended::Question(question, set) => {
                 confirm(&question).await?;
                 (request.replace, request.set) = (true, set.or(request.set));
+            }
+            Ended::Linked(path, set) => {
+                (request.linked, request.set) = (Some(path), set.or(request.set))
             }
             Ended::Choices(sets) if request.replace || !io::stdin().is_terminal() => {
                 // An error or a message is printed as one line.
@@ -106,38 +138,56 @@ async fn attempt(
             saved.location.as_ref().map_or("", Location::name)
         )
     };
-    let (source, can_repeat) = match &saved.location {
-        Some(Location::Path(path)) => {
-            let (source, is_file) = open(path).await.with_context(unreadable)?;
-            (Some(source), is_file)
-        }
-        Some(Location::Bucket { .. }) | None => (None, true),
+    let source = match &saved.location {
+        Some(Location::Path(path)) => Some(BackupFile::open(path).await.with_context(unreadable)?),
+        Some(Location::Bucket { .. }) | None => None,
     };
+    let can_repeat = source.as_ref().is_none_or(|file| file.can_repeat);
+    let difference_bytes = source.as_ref().and_then(|file| file.difference_bytes);
     let (output, frames) = bulk::outlet();
-    output.send(request).await?;
+    output
+        .send(&v1::RestoreVolumeRequest {
+            difference_bytes,
+            ..request.clone()
+        })
+        .await?;
+    // An older manager would ignore these fields, and replace the whole volume.
+    let is_retrieval = request.path.is_some()
+        || request.from.is_some()
+        || request.is_export
+        || difference_bytes.is_some();
     let is_new = saved.location.is_none()
         || request.is_rehearsal
         || request.set.is_some()
         || request.load_with.is_some();
-    let answer = match is_new {
-        true => call(client.volume_data().recover(frames)).await?,
-        false => call(client.volume_data().restore(frames)).await?,
+    let answer = if is_retrieval {
+        call(client.volume_data().retrieve(frames)).await?
+    } else if is_new {
+        call(client.volume_data().recover(frames)).await?
+    } else {
+        call(client.volume_data().restore(frames)).await?
     };
+    let destination = request
+        .is_export
+        .then(|| Destination::Stdout(tokio::io::stdout()));
     let Link { output, mut input } = Link::new(output, answer);
     let sent = async {
         match source {
-            Some(source) => upload(source, &output).await,
+            Some(source) => upload(source.content, &output).await,
             None => Ok(()),
         }
     };
     let ended = tokio::select! {
-        ended = follow(&mut input, &output, None, quiet) => ended?,
+        ended = follow(&mut input, &output, destination, quiet) => ended?,
         Err(error) = sent => return Err(error).with_context(unreadable),
     };
     match ended {
         // What is left in a pipe may look like a complete archive.
         Ended::Question(question, _) if !can_repeat => {
-            if let Some(service) = service_with(&request.name, client).await? {
+            if let Some(service) = service_with(&request.name, client)
+                .await?
+                .filter(|_| request.path.is_none())
+            {
                 bail!(
                     "{question} Service {service} uses this volume. If you have already restored this archive, stop \
                      here. Only to discard all that the service has written since, repeat the command with --yes"
@@ -145,6 +195,9 @@ async fn attempt(
             }
             bail!("{question} Repeat the command with --yes to confirm")
         }
+        Ended::Linked(..) if !can_repeat => bail!(
+            "the path has hard links, so the backup is read twice: specify a file instead of a pipe"
+        ),
         ended => Ok(ended),
     }
 }
@@ -217,31 +270,8 @@ fn choose(sets: BTreeMap<String, String>) -> Result<String> {
         .0)
 }
 
-type Source = Pin<Box<dyn AsyncRead>>;
-
-/// Also returns whether opening it again gives the same bytes.
-async fn open(path: &str) -> Result<(Source, bool)> {
-    if path == "-" {
-        ensure!(
-            !io::stdin().is_terminal(),
-            "standard input is a terminal: pipe the backup into the command, or \
-             specify a file instead of -"
-        );
-        return Ok((Box::pin(tokio::io::stdin()), false));
-    }
-    let file = File::open(path).await?;
-    let found = file.metadata().await?;
-    ensure!(
-        !found.is_dir(),
-        "it is a directory: if it contains backups, specify one backup file, such as \
-         20261226T031500Z/volumes/VOLUME.backup; only if it contains the volume's own files, pack them with `tar \
-         -C {path} -cf FILE .`"
-    );
-    Ok((Box::pin(file), found.is_file()))
-}
-
 /// Fails only if the source does. If the manager takes no more, it says why.
-async fn upload(mut source: Source, to: &Outlet) -> io::Result<()> {
+async fn upload(mut source: Pin<Box<dyn AsyncRead>>, to: &Outlet) -> io::Result<()> {
     let mut body = to.body();
     loop {
         let mut data = Vec::with_capacity(256 << 10);

@@ -1,6 +1,9 @@
 //! Backup sets: `cluster backups ls`.
 
+use std::collections::BTreeMap;
+
 use serde::Serialize;
+use swarmlet_core::backup_sets::time_name;
 use swarmlet_core::model::Timestamp;
 use swarmlet_proto::v1;
 
@@ -13,11 +16,33 @@ use super::bytes;
 pub(crate) struct BackupRow {
     location: String,
     created_at: Timestamp,
-    /// `complete` or `incomplete` for a set of the leader, and `manual` for that of a command.
+    /// `complete` or `incomplete` for a set of the leader, and `manual` for that of a command. A `base` has
+    /// expired, except for the full backups that later sets need.
     state: &'static str,
     cluster: bool,
     volumes: Vec<String>,
     bytes: u64,
+    /// For each volume whose backup has only changes, the set with its full backup.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    bases: BTreeMap<String, String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    without_base: Vec<String>,
+}
+
+impl BackupRow {
+    pub(crate) fn all(sets: &[v1::ListedBackupSet]) -> Vec<Self> {
+        let mut rows = Vec::from_iter(sets.iter().cloned().map(Self::from));
+        for row in rows.iter_mut().filter(|row| !row.cluster) {
+            let (name, mut bases) = (
+                time_name(row.created_at),
+                sets.iter().flat_map(|set| &set.bases),
+            );
+            if bases.any(|(volume, base)| *base == name && row.volumes.contains(volume)) {
+                row.state = "base";
+            }
+        }
+        rows
+    }
 }
 
 impl From<v1::ListedBackupSet> for BackupRow {
@@ -33,6 +58,8 @@ impl From<v1::ListedBackupSet> for BackupRow {
             cluster: set.has_cluster,
             volumes: set.volumes,
             bytes: set.bytes,
+            bases: set.bases,
+            without_base: set.without_base,
         }
     }
 }
@@ -41,10 +68,18 @@ impl Row for BackupRow {
     const HEADERS: &'static [&'static str] = &["LOCATION", "STATE", "SIZE", "CONTENT"];
 
     fn cells(&self) -> Vec<String> {
-        let cluster = self.cluster.then_some("cluster");
-        let content = cluster
+        let volumes = self.volumes.iter().map(|name| match self.bases.get(name) {
+            Some(base) if self.without_base.contains(name) => {
+                format!("{name} (needs {base}: missing)")
+            }
+            Some(base) => format!("{name} (needs {base})"),
+            None => name.clone(),
+        });
+        let content = self
+            .cluster
+            .then(|| "cluster".to_owned())
             .into_iter()
-            .chain(self.volumes.iter().map(String::as_str));
+            .chain(volumes);
         vec![
             self.location.clone(),
             self.state.to_owned(),

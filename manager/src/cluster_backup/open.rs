@@ -9,6 +9,7 @@ use swarmlet_archive::sealed::{Error, Key, Kind, Reader};
 use swarmlet_aws::store::{Store, StoreError};
 use swarmlet_core::backup_sets::{self, BackupSet, History, Item};
 use swarmlet_core::model::{ClusterId, Location, Timestamp};
+use swarmlet_core::operations::live::is_mounted;
 use swarmlet_core::operations::members::{MemberVolumes, backup_name, backup_record};
 use swarmlet_core::state::State;
 use tonic::Status;
@@ -153,6 +154,13 @@ impl Backup {
                     .extend(history.all().next().map(|_| (name, why)));
                 continue;
             };
+            if is_mounted(&self.state, &name) {
+                self.manual.insert(
+                    name,
+                    format!("it has driver options: start its service, then run `{restore}`"),
+                );
+                continue;
+            }
             let (input, key) = (store.get(&saved.location).await?.blocking(), key.clone());
             let header = tokio::task::spawn_blocking(move || {
                 Reader::open(input, &key).map(|reader| reader.header().clone())

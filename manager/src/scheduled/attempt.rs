@@ -1,8 +1,10 @@
 //! One attempt to complete a backup set.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use swarmlet_aws::store::{Store, StoreError};
+use swarmlet_core::backup_schedule::planned;
 use swarmlet_core::backup_sets::{self, BackupSet, Item};
 use swarmlet_core::model::{BackupSchedule, ClusterId, GoodBackup, Location, Timestamp};
 use swarmlet_core::state::State;
@@ -51,47 +53,72 @@ impl Attempt<'_> {
 
     async fn complete(&mut self, outcome: &mut Outcome) -> Result<(), Failure> {
         self.mount = destination::check(self.raft, &self.store).await?;
-        let known = self.store.sets(&self.location()).await?.pop();
-        if known.as_ref().is_some_and(|set| !set.is_scheduled()) {
+        let own = self.schedule.destination.join(self.cluster.as_str());
+        let earlier = self.store.sets(&own).await?;
+        let known = earlier.iter().find(|set| set.time == self.set);
+        if known.is_some_and(|set| !set.is_scheduled()) {
             return Ok(());
         }
         // A restored cluster finds the set open from which it came. That set must stay as it is.
-        if !known.as_ref().is_some_and(BackupSet::is_complete) {
+        if !known.is_some_and(BackupSet::is_complete) {
             self.begin().await?;
-            outcome.failures = self.volumes(known.as_ref()).await;
-            self.close(known.as_ref(), outcome).await?;
-            if !outcome.failures.is_empty() {
-                return Ok(());
-            }
+            outcome.failures = self.volumes(known, &earlier).await;
+            self.close(known, outcome).await?;
         }
-        let own = self.schedule.destination.join(self.cluster.as_str());
-        let sets = self.store.sets(&own).await?;
+        let (sets, is_good) = (self.store.sets(&own).await?, outcome.failures.is_empty());
         let set = sets
             .iter()
-            .find(|it| it.time == self.set && it.is_scheduled() && it.is_complete());
+            .find(|set| set.time == self.set && set.is_scheduled() && set.is_complete() == is_good);
         let set = set.ok_or_else(|| {
             format!("{own} does not list the backup that was just stored: check the server")
         })?;
         let volumes = set.items.keys().filter_map(Item::volume).count();
-        outcome.good = Some(GoodBackup {
+        outcome.good = is_good.then(|| GoodBackup {
             set: self.set,
             at: self.raft.now(),
             bytes: set.items.values().sum(),
             volumes: u32::try_from(volumes).unwrap_or(u32::MAX),
         });
-        if self.schedule.verifies {
-            outcome.failures = self.verify(set).await;
-        }
-        if !outcome.failures.is_empty()
-            || backup_sets::is_being_read(&self.raft.state(), self.raft.now())
-        {
+        self.retire(set, &sets, outcome).await
+    }
+
+    /// Verifies the new set, and removes what it replaces.
+    async fn retire(
+        &self,
+        set: &BackupSet,
+        sets: &[BackupSet],
+        outcome: &mut Outcome,
+    ) -> Result<(), Failure> {
+        let removals = |unverified: &BTreeSet<String>| {
+            backup_sets::removals(sets, self.cluster, self.set, self.schedule.keep, unverified)
+        };
+        // The last backup of a missing volume may be one that has failed its verification.
+        let marked = planned(&self.raft.state()).into_keys();
+        let mut unverified = BTreeSet::from_iter(
+            marked.filter(|name| self.schedule.verifies && !set.has_volume(name)),
+        );
+        if !set.is_complete() && removals(&unverified).is_empty() {
             return Ok(());
         }
-        for old in backup_sets::expired(&sets, self.cluster, self.set, self.schedule.keep) {
-            let removed = self.store.delete_set(old).await;
+        if self.schedule.verifies {
+            for (name, reason) in self.verify(set).await {
+                outcome.failures.push((format!("volume {name}"), reason));
+                unverified.insert(name);
+            }
+        }
+        if backup_sets::is_being_read(&self.raft.state(), self.raft.now()) {
+            return Ok(());
+        }
+        let state = if set.is_complete() {
+            "complete"
+        } else {
+            "stored"
+        };
+        for old in removals(&unverified) {
+            let removed = self.store.delete_set(&old).await;
             removed.map_err(|error| {
                 format!(
-                    "the new backup set is complete, but an old one could not be removed: {error}"
+                    "the new backup set is {state}, but an old one could not be removed: {error}"
                 )
             })?;
         }
@@ -102,7 +129,7 @@ impl Attempt<'_> {
             .await;
         swept.map_err(|error| {
             format!(
-                "the new backup set is complete, but unused image layers could not be removed: \
+                "the new backup set is {state}, but unused image layers could not be removed: \
                 {error}"
             )
         })?;

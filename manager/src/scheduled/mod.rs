@@ -9,7 +9,7 @@ mod volumes;
 use std::time::Duration;
 
 use swarmlet_aws::store::Store;
-use swarmlet_core::backup_schedule::{Due, due};
+use swarmlet_core::backup_schedule::{Due, due, marked};
 use swarmlet_core::model::{BackupSchedule, OperationKind, Timestamp};
 use swarmlet_core::state::State;
 use swarmlet_proto::beat;
@@ -115,6 +115,10 @@ async fn begin(raft: &Raft) -> Result<(), Status> {
     let begin = |mut schedule: Option<BackupSchedule>| {
         if let Some(schedule) = &mut schedule {
             schedule.begin(raft.now());
+            let marked = marked(&raft.state());
+            schedule
+                .shared_volumes
+                .retain(|note| marked.contains_key(&note.volume));
         }
         Ok(schedule)
     };

@@ -1,13 +1,14 @@
-//! The volumes of one attempt. Dumps run side by side, so that one that hangs delays no other volume.
+//! The volumes of one attempt. Dumps and live copies run side by side, so that one that hangs delays no other volume.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use swarmlet_core::backup_schedule::planned;
-use swarmlet_core::backup_sets::{BackupSet, Item};
-use swarmlet_core::model::{BackupMethod, Dump, Node};
+use swarmlet_core::backup_sets::{BackupSet, Item, sibling_set};
+use swarmlet_core::model::{BackupMethod, Node};
 use swarmlet_core::operations::companions;
+use swarmlet_core::operations::live::{is_mounted, live_node};
 use swarmlet_core::operations::members::{MemberVolumes, dump_source};
 use swarmlet_core::state::State;
 use tokio::sync::Semaphore;
@@ -15,7 +16,7 @@ use tokio::time::timeout;
 
 use super::attempt::{Attempt, Failure};
 use crate::cluster_backup;
-use crate::volumes::{VolumeBackup, VolumeError, VolumeRestore};
+use crate::volumes::{ScheduledSet, VolumeBackup, VolumeError, VolumeRestore, open_stored};
 
 /// How long a volume may be busy before its backup begins. The operation of a dead leader ends after 15 s, and its tasks
 /// then start again.
@@ -32,26 +33,37 @@ const DUMPS_AT_ONCE: usize = 4;
 
 impl Attempt<'_> {
     /// Stores the marked volumes that the set lacks, and returns the failures.
-    pub(super) async fn volumes(&self, known: Option<&BackupSet>) -> Vec<(String, String)> {
+    pub(super) async fn volumes(
+        &self,
+        known: Option<&BackupSet>,
+        earlier: &[BackupSet],
+    ) -> Vec<(String, String)> {
         let state = self.raft.state();
         let mut groups = BTreeMap::<_, (Vec<_>, Vec<_>)>::new();
         for (name, method) in planned(&state) {
-            if known.is_some_and(|set| set.items.contains_key(&Item::Volume(name.clone()))) {
+            if known.is_some_and(|set| set.has_volume(&name)) {
                 continue;
             }
             let group = companions(&state, &name).into_iter().min();
             let (dumps, copies) = groups.entry(group).or_default();
             match method {
-                BackupMethod::Dump(dump) => dumps.push((name, Some(dump))),
-                BackupMethod::Live | BackupMethod::Files => copies.push((name, None)),
+                BackupMethod::Dump(_) | BackupMethod::Live => dumps.push((name, method)),
+                BackupMethod::Files => copies.push((name, method)),
             }
         }
         drop(state);
         // Only one service at a time stops for a copy.
         let turns = &(Semaphore::new(DUMPS_AT_ONCE), Semaphore::new(1));
-        let one = move |(name, dump): (String, Option<Dump>)| async move {
-            let turn = if dump.is_some() { &turns.0 } else { &turns.1 };
-            let error = self.volume(&name, dump, turn, known).await.err()?;
+        let one = move |(name, method): (String, BackupMethod)| async move {
+            let turn = if method == BackupMethod::Files {
+                &turns.1
+            } else {
+                &turns.0
+            };
+            let error = self
+                .volume(&name, method, turn, known, earlier)
+                .await
+                .err()?;
             Some((format!("volume {name}"), error.to_string()))
         };
         // Dumps come first in their group, because a copy of files restarts the tasks that they need.
@@ -67,11 +79,20 @@ impl Attempt<'_> {
     async fn volume(
         &self,
         name: &str,
-        dump: Option<Dump>,
+        method: BackupMethod,
         turn: &Semaphore,
         known: Option<&BackupSet>,
+        earlier: &[BackupSet],
     ) -> Result<(), Failure> {
+        let is_live = method == BackupMethod::Live;
+        let dump = match method {
+            BackupMethod::Dump(dump) => Some(dump),
+            BackupMethod::Live | BackupMethod::Files => None,
+        };
         let is_free = |state: &State| {
+            if is_live && is_mounted(state, name) {
+                return live_node(state, name).is_ok();
+            }
             let node = state.volume(name).and_then(|it| state.node(&it.node));
             let may_start = dump.is_some()
                 && match MemberVolumes::of(state, name) {
@@ -83,25 +104,33 @@ impl Attempt<'_> {
         let mut states = self.raft.watch_state();
         // After the time limit, the backup says what is in its way.
         drop(timeout(BUSY_WAIT, states.wait_for(|state| is_free(state))).await);
-        // An earlier attempt may have had other data.
+        // An earlier attempt may have had other data, or a base that is gone.
         if let Some(set) = known {
-            for item in set.items.keys() {
-                if matches!(item, Item::Data(of, _) if of == name) {
+            for item in set.items.keys().rev() {
+                if item.belongs_to() == Some(name) {
                     self.store.delete(&self.place_of(item)).await?;
                 }
             }
         }
         let request = VolumeBackup {
             dump,
+            is_live,
             stall: VolumeBackup::STALL.min(self.schedule.interval),
             ..VolumeBackup::of(name)
         };
-        let (_turn, set) = (turn.acquire().await?, self.location());
+        let _turn = turn.acquire().await?;
+        let set = ScheduledSet {
+            store: &self.store,
+            location: self.location(),
+            time: self.set,
+            earlier,
+        };
         self.check_mount().await?;
         let done = self
             .limited(
                 VOLUME_LIMIT,
-                self.volumes.store(&request, &self.store, &set),
+                self.volumes
+                    .store(&request, &self.store, &set.location, Some(&set)),
             )
             .await?;
         tracing::info!(place = done.location, "{}", done.summary);
@@ -111,7 +140,7 @@ impl Attempt<'_> {
         Ok(())
     }
 
-    /// Rehearses the restore of each volume of a set, and returns the failures.
+    /// Rehearses the restore of each volume of a set, and returns the failures by volume.
     pub(super) async fn verify(&self, set: &BackupSet) -> Vec<(String, String)> {
         let mut failures = Vec::new();
         for item in set.items.keys() {
@@ -122,18 +151,33 @@ impl Attempt<'_> {
             };
             let rehearsal = async {
                 let key = cluster_backup::key(&self.raft.state())?;
-                let download = self.store.get(&self.place_of(item)).await?.blocking();
-                self.volumes.restore(&request, &key, download).await
+                let opened = open_stored(&self.store, &self.place_of(item), &key).await?;
+                self.volumes.restore_opened(&request, opened).await
             };
             match self.limited(REHEARSAL_LIMIT, rehearsal).await {
                 Ok(done) => tracing::info!("{}", done.summary),
-                Err(error) => failures.push((
-                    format!("volume {name}"),
-                    format!("the backup is stored, but could not be verified, so old backup sets are kept: {error}"),
-                )),
+                Err(error) => {
+                    self.retire_base(set, name).await;
+                    let reason = format!(
+                        "the backup is stored, but could not be verified, so its older backups are kept: {error}"
+                    );
+                    failures.push((name.to_owned(), reason));
+                }
             }
         }
         failures
+    }
+
+    /// Makes the next backup of a volume a full one, because its base may be damaged.
+    async fn retire_base(&self, set: &BackupSet, name: &str) {
+        let Some((_, base)) = set.bases().find(|(of, _)| *of == name) else {
+            return;
+        };
+        let listing =
+            sibling_set(&set.location, 0, base).join(&Item::Listing(name.to_owned()).name());
+        if let Err(error) = self.store.delete(&listing).await {
+            tracing::warn!(%error, "the next backup keeps its base");
+        }
     }
 
     async fn limited<T>(

@@ -5,10 +5,13 @@ use std::io::{self, Read, Write};
 use std::time::{Duration, SystemTime};
 
 use swarmlet_archive::sealed::{self, Header, Key};
+use swarmlet_aws::store::Store;
+use swarmlet_core::backup_sets::BackupSet;
 use swarmlet_core::model::{
-    BackupNote, Dump, EngineNetwork, LastBackup, Operation, OperationAction as Action,
-    OperationPhase as Phase, Task, Volume,
+    BackupNote, Dump, EngineNetwork, LastBackup, Location, Operation, OperationAction as Action,
+    OperationPhase as Phase, Task, Timestamp, Volume,
 };
+use swarmlet_core::operations::live::can_copy_live;
 use swarmlet_core::operations::members::{backup_name, backup_record, check_dump, dump_source};
 use swarmlet_core::operations::plan_backup;
 use swarmlet_core::schema;
@@ -42,10 +45,29 @@ pub struct VolumeBackup {
     pub name: String,
     /// A command for `sh -c` in a task of the volume. Its output is stored instead of the files, and no task stops.
     pub dump: Option<Dump>,
-    /// A dump is ended if it makes no progress for so long.
+    /// Whether the files are copied while the tasks run.
+    pub is_live: bool,
+    /// A dump or a live copy is ended if it makes no progress for so long.
     pub stall: Duration,
     /// The backup fails if it needs to hold the tasks for longer.
     pub max_stop: Duration,
+}
+
+/// The set of the schedule that gets a backup. Only there can it be a difference or a base.
+pub(crate) struct ScheduledSet<'a> {
+    pub(crate) store: &'a Store,
+    pub(crate) location: Location,
+    pub(crate) time: Timestamp,
+    /// The sets of this cluster from before the attempt.
+    pub(crate) earlier: &'a [BackupSet],
+}
+
+/// A backup that lacks only its end.
+pub(super) struct Copied<W: Write> {
+    pub(super) writer: sealed::Writer<W>,
+    pub(super) done: VolumeDone,
+    pub(super) restored_bytes: Option<u64>,
+    pub(super) database_files: Option<String>,
 }
 
 /// Where and how a dump is made.
@@ -65,6 +87,7 @@ impl VolumeBackup {
         Self {
             name: name.to_owned(),
             dump: None,
+            is_live: false,
             stall: Self::STALL,
             max_stop: Operation::MAX_STOP,
         }
@@ -83,8 +106,18 @@ impl Volumes {
         key: &Key,
         output: W,
     ) -> Result<(W, BackupNote, VolumeDone)> {
+        self.back_up_in(request, key, None, output).await
+    }
+
+    pub(super) async fn back_up_in<W: Write + Send + 'static>(
+        &self,
+        request: &VolumeBackup,
+        key: &Key,
+        set: Option<&ScheduledSet<'_>>,
+        output: W,
+    ) -> Result<(W, BackupNote, VolumeDone)> {
         let (state, at) = (self.free(&request.name).await?, self.raft.now());
-        let (writer, mut done) = match &request.dump {
+        let copied = match &request.dump {
             Some(dump) => {
                 let (task, volume) = dump_source(&state, &request.name)?;
                 let script = if state
@@ -104,10 +137,20 @@ impl Volumes {
                     .dump(&state, &source, dump, request.stall, key, output)
                     .await;
                 check_dump(&state, &*self.current().await, &request.name)?;
-                dumped?
+                let (writer, done) = dumped?;
+                Copied {
+                    writer,
+                    done,
+                    restored_bytes: None,
+                    database_files: None,
+                }
+            }
+            None if request.is_live => {
+                Box::pin(self.live_files(&state, request, key, set, output)).await?
             }
             None => self.files(&state, request, key, output).await?,
         };
+        let (writer, mut done) = (copied.writer, copied.done);
         let (output, summary) = blocking(move || writer.finish().map_err(failed)).await?;
         let (name, stored) = (&request.name, size(summary.bytes));
         done.summary = format!(
@@ -123,6 +166,8 @@ impl Volumes {
                 at,
                 bytes: summary.bytes,
                 is_dump: request.dump.is_some(),
+                restored_bytes: copied.restored_bytes,
+                database_files: copied.database_files,
                 ..LastBackup::default()
             },
         };
@@ -184,19 +229,24 @@ impl Volumes {
         request: &VolumeBackup,
         key: &Key,
         output: W,
-    ) -> Result<(sealed::Writer<W>, VolumeDone)> {
+    ) -> Result<Copied<W>> {
         let name = &request.name;
         let plan = plan_backup(state, name)?;
+        let source = plan.source.as_ref().and_then(|id| state.node(id));
+        let is_upgraded = source.is_some_and(|node| can_copy_live(state, node));
         let mut node = self.connect(&planned(plan.source.as_ref())?).await?;
         let found = node
             .ask(recorded(state, name, Kind::Measure(NOTHING)))
             .await?;
         let header = header(state, sealed::Kind::Volume, name, labels(&found));
         let driven = self.begin(new_operation(plan, request.max_stop)?).await?;
+        let mut has_room = has_room(&found, found.bytes + found.files * TAR_BYTES_PER_FILE);
+        if has_room && is_upgraded {
+            has_room = driven.run(self.first_pass(state, name, &mut node)).await?;
+        }
         let services = driven.run(driven.hold()).await?;
         let spool = recorded(state, name, Kind::Spool(NOTHING));
-        let is_spooled = has_room(&found, found.bytes + found.files * TAR_BYTES_PER_FILE)
-            && driven.run(node.ask(spool)).await?.exists;
+        let is_spooled = has_room && driven.run(node.ask(spool)).await?.exists;
         // If this step is accepted, no task ran while the files were read.
         let release = driven.take(Action::Succeed, Phase::Succeeded);
         let (writer, held);
@@ -228,18 +278,37 @@ impl Volumes {
             "{files} files, {}, tasks stopped for {held}",
             size(found.bytes)
         );
-        Ok((writer, VolumeDone::new(summary, services)))
+        Ok(Copied {
+            writer,
+            done: VolumeDone::new(summary, services),
+            restored_bytes: found.length.filter(|_| is_upgraded),
+            database_files: None,
+        })
+    }
+
+    /// Returns whether the node has room for the copy.
+    async fn first_pass(&self, state: &State, name: &str, node: &mut NodeLink) -> Result<bool> {
+        self.note(format!(
+            "copying volume {name} on {}; its tasks stop afterwards, for the last changes",
+            node.hostname
+        ));
+        let copied = node
+            .ask(recorded(state, name, Kind::SpoolLive(NOTHING)))
+            .await?;
+        // If the node was drained meanwhile, its tasks would not start again.
+        plan_backup(&self.raft.state(), name)?;
+        Ok(copied.exists)
     }
 }
 
-fn labels(found: &v1::VolumeReply) -> BTreeMap<String, String> {
+pub(super) fn labels(found: &v1::VolumeReply) -> BTreeMap<String, String> {
     let own = found.labels.iter();
     let own = own.map(|(name, value)| (format!("{LABEL}{name}"), value.clone()));
     own.chain([(BYTES.to_owned(), found.bytes.to_string())])
         .collect()
 }
 
-fn header(
+pub(super) fn header(
     state: &State,
     kind: sealed::Kind,
     name: &str,
@@ -260,7 +329,7 @@ fn header(
 }
 
 /// Writes the next body of a node into a backup, which is not finished yet.
-async fn seal<W: Write + Send + 'static>(
+pub(super) async fn seal<W: Write + Send + 'static>(
     node: &mut NodeLink,
     header: Header,
     key: Key,

@@ -10,14 +10,17 @@
 //! cleans up (`errands.rs`). Dropping the future of an operation aborts it, unless it is being installed.
 
 mod backup;
+mod differences;
 mod driver;
 mod errands;
+mod live;
 mod loading;
 mod moving;
 mod node;
 mod opened;
 mod primary;
 mod restore;
+mod retrieval;
 mod service;
 mod stored;
 mod work;
@@ -36,7 +39,9 @@ use swarmlet_proto::v1;
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
+pub(crate) use backup::ScheduledSet;
 pub use backup::VolumeBackup;
+pub(crate) use differences::open_stored;
 pub use moving::VolumeMove;
 pub(crate) use opened::lacks_load;
 pub use restore::VolumeRestore;
@@ -71,6 +76,9 @@ pub enum VolumeError {
     /// Nothing has changed, because several backups could be meant. It describes each by the name of its set.
     #[error("several backups match")]
     Undecided(BTreeMap<String, String>),
+    /// Nothing has changed, because the path to restore has hard links to files below this path.
+    #[error("the path has hard links")]
+    Linked(Vec<u8>),
     /// Any other reason.
     #[error("{0}")]
     Failed(String),

@@ -13,7 +13,7 @@ use tokio_util::sync::DropGuard;
 use super::{Result, VolumeError, Volumes, failed, size};
 
 /// Space that a copy leaves free, so that the node's other tasks can still write.
-const RESERVE_BYTES: u64 = 128 << 20;
+pub(super) const RESERVE_BYTES: u64 = 128 << 20;
 
 /// The payload of a request that has none.
 pub(super) const NOTHING: v1::VolumeNothing = v1::VolumeNothing {};

@@ -17,7 +17,7 @@ use super::node::NodeLink;
 use super::{Result, blocking, failed};
 
 /// What a user has given.
-pub(super) struct Opened {
+pub(crate) struct Opened {
     /// `None` for a plain tar archive.
     pub(super) header: Option<Header>,
     /// A backup's content ends only if the whole backup is intact.

@@ -3,7 +3,7 @@
 use std::io::Read;
 use std::time::{Duration, Instant};
 
-use swarmlet_archive::sealed::{self, Key};
+use swarmlet_archive::sealed::Key;
 use swarmlet_core::backup_sets::time_name;
 use swarmlet_core::model::{
     Dump, Operation, OperationAction as Action, OperationKind, OperationPhase as Phase,
@@ -18,6 +18,7 @@ use swarmlet_proto::v1;
 use swarmlet_proto::v1::volume_request::Kind;
 
 use super::backup::BYTES;
+use super::differences::check_whole;
 use super::driver::{Driven, new_operation};
 use super::loading::Loading;
 use super::node::{NOTHING, NodeLink, any_copy, program, recorded, staged};
@@ -94,27 +95,33 @@ impl Volumes {
         input: impl Read + Send + 'static,
     ) -> Result<VolumeDone> {
         let key = key.clone();
-        let mut opened = blocking(move || open(input, &key)).await?;
+        self.restore_opened(request, blocking(move || open(input, &key)).await?)
+            .await
+    }
+
+    pub(crate) async fn restore_opened(
+        &self,
+        request: &VolumeRestore,
+        mut opened: Opened,
+    ) -> Result<VolumeDone> {
+        check_whole(&opened)?;
         let is_for_primary = is_for_primary(&*self.current().await, request, &opened);
         if is_for_primary && request.load.is_none() {
             opened = check_cluster_dump(opened).await?;
         }
-        match (opened.header.as_ref().map(|it| it.kind), &request.load) {
-            (Some(sealed::Kind::Cluster | sealed::Kind::Images), _) => Err(failed(
-                "this is the backup of a cluster: use `swarmlet cluster restore`",
-            )),
-            (_, load) if !opened.is_dump() && (load.is_some() || request.load_with.is_some()) => {
+        match &request.load {
+            load if !opened.is_dump() && (load.is_some() || request.load_with.is_some()) => {
                 Err(failed(
                     "this backup contains files, not a dump: restore it without --load and --load-with",
                 ))
             }
             _ if request.is_rehearsal => Box::pin(self.rehearse(request, opened)).await,
-            (_, Some(pair)) if Dump::is_pair(pair) => Err(failed(format_args!(
+            Some(pair) if Dump::is_pair(pair) => Err(failed(format_args!(
                 "--load {pair} would first delete all databases of the running task: use --load-with {pair}"
             ))),
             _ if is_for_primary => Box::pin(self.load_primary(request, opened)).await,
-            (_, Some(command)) => Box::pin(self.load(request, command, opened)).await,
-            (_, None) => Box::pin(self.replace(request, opened)).await,
+            Some(command) => Box::pin(self.load(request, command, opened)).await,
+            None => Box::pin(self.replace(request, opened)).await,
         }
     }
 

@@ -8,6 +8,7 @@ use swarmlet_core::backup_schedule::{planned, usual_place};
 use swarmlet_core::backup_sets::{self, Item};
 use swarmlet_core::command::Command;
 use swarmlet_core::model::{BackupMethod, Dump, Location};
+use swarmlet_core::operations::live::is_mounted;
 use swarmlet_core::operations::members::{backup_name, backup_record};
 use swarmlet_proto::bulk::{self, Answer, Link};
 use swarmlet_proto::v1;
@@ -15,6 +16,8 @@ use swarmlet_proto::v1::volume_data_server::VolumeData;
 use swarmlet_proto::v1::volume_progress::Kind;
 use tonic::{Request, Response, Status, Streaming};
 
+use super::differences::{check_whole, open_pair, open_stored};
+use super::opened::{Opened, open};
 use super::primary::ClientInput;
 use super::{
     Result, VolumeBackup, VolumeDone, VolumeError, VolumeMove, VolumeRestore, Volumes, blocking,
@@ -30,9 +33,19 @@ impl VolumeData for Volumes {
     type RestoreStream = Answer;
     type RecoverStream = Answer;
     type RelocateStream = Answer;
+    type RetrieveStream = Answer;
+    type BackUpLiveStream = Answer;
 
     async fn back_up(&self, call: Call) -> Answered<Answer> {
-        Ok(self.serve(call, back_up))
+        Ok(self.serve(call, |volumes, link| back_up(volumes, link, false)))
+    }
+
+    async fn back_up_live(&self, call: Call) -> Answered<Answer> {
+        Ok(self.serve(call, |volumes, link| back_up(volumes, link, true)))
+    }
+
+    async fn retrieve(&self, call: Call) -> Answered<Answer> {
+        Ok(self.serve(call, restore))
     }
 
     async fn restore(&self, call: Call) -> Answered<Answer> {
@@ -98,6 +111,7 @@ impl Volumes {
                 Ok(done) => Kind::Done(done),
                 Err(VolumeError::Unconfirmed(question)) => Kind::Question(question),
                 Err(VolumeError::Undecided(sets)) => Kind::Choices(v1::VolumeChoices { sets }),
+                Err(VolumeError::Linked(path)) => Kind::Linked(path),
                 Err(VolumeError::Failed(reason)) => {
                     tracing::warn!(reason, "an operation on a volume has failed");
                     return client.fail(reason).await;
@@ -110,7 +124,7 @@ impl Volumes {
     }
 }
 
-async fn back_up(volumes: Volumes, mut link: Link) -> Result<v1::VolumeDone> {
+async fn back_up(volumes: Volumes, mut link: Link, is_live: bool) -> Result<v1::VolumeDone> {
     let mut asked: v1::BackUpVolumeRequest = link.input.message().await.map_err(failed)?;
     let volumes = volumes.waiting(asked.max_wait_ms);
     let state = volumes.raft.state();
@@ -125,6 +139,7 @@ async fn back_up(volumes: Volumes, mut link: Link) -> Result<v1::VolumeDone> {
     }
     let request = VolumeBackup {
         dump,
+        is_live,
         max_stop: Duration::from_millis(asked.max_stop_ms),
         ..VolumeBackup::of(&asked.name)
     };
@@ -154,7 +169,9 @@ async fn back_up(volumes: Volumes, mut link: Link) -> Result<v1::VolumeDone> {
         true => given,
         false => backup_sets::set_location(&given, &cluster.id, now),
     };
-    Ok(message(volumes.store(&request, &store, &place).await?))
+    Ok(message(
+        volumes.store(&request, &store, &place, None).await?,
+    ))
 }
 
 async fn restore(volumes: Volumes, mut link: Link) -> Result<v1::VolumeDone> {
@@ -164,6 +181,47 @@ async fn restore(volumes: Volumes, mut link: Link) -> Result<v1::VolumeDone> {
         Some(text) => text.parse::<Key>().map_err(failed)?,
         None => (volumes.key)(&volumes.raft.state())?,
     };
+    volumes.client_input.replace(Some(link.input));
+    let given = match asked.location.as_deref() {
+        None => {
+            let (input, length) = (volumes.client_input.upload(), asked.difference_bytes);
+            let opened = blocking(move || match length {
+                Some(length) => open_pair(input, length, &key),
+                None => open(input, &key),
+            });
+            return use_backup(&volumes, &asked, opened.await?).await.map(message);
+        }
+        Some("") => usual_place(&*volumes.current().await, asked.from.as_ref().unwrap_or(&asked.name)).ok_or_else(|| {
+            failed("the cluster has no scheduled backups, and no known backup in a bucket: specify a file or \
+                s3://BUCKET/PREFIX")
+        })?,
+        Some(given) => bucket(given)?,
+    };
+    let restored = restore_stored(&volumes, &key, given, &asked).await;
+    if matches!(
+        restored,
+        Err(VolumeError::Unconfirmed(_) | VolumeError::Undecided(_))
+    ) {
+        volumes.keep_sets().await?;
+    }
+    restored.map(message)
+}
+
+/// Does with a backup what the client has asked for.
+async fn use_backup(
+    volumes: &Volumes,
+    asked: &v1::RestoreVolumeRequest,
+    opened: Opened,
+) -> Result<VolumeDone> {
+    check_whole(&opened)?;
+    if let Some(client) = volumes.client.as_ref().filter(|_| asked.is_export) {
+        return volumes.export(opened, client).await;
+    }
+    let is_in_place = asked.path.is_some()
+        || (!opened.is_dump() && is_mounted(&*volumes.current().await, &asked.name));
+    if is_in_place && !asked.is_rehearsal {
+        return Box::pin(volumes.restore_path(asked, opened)).await;
+    }
     let request = VolumeRestore {
         name: asked.name.clone(),
         node: asked.node.clone(),
@@ -177,28 +235,11 @@ async fn restore(volumes: Volumes, mut link: Link) -> Result<v1::VolumeDone> {
         replace: asked.replace,
         max_stop: Duration::from_millis(asked.max_stop_ms),
     };
-    volumes.client_input.replace(Some(link.input));
-    let given = match asked.location.as_deref() {
-        None => return Ok(message(volumes.restore(&request, &key, volumes.client_input.upload()).await?)),
-        Some("") => usual_place(&*volumes.current().await, &asked.name).ok_or_else(|| {
-            failed("the cluster has no scheduled backups, and no known backup in a bucket: specify a file or \
-                s3://BUCKET/PREFIX")
-        })?,
-        Some(given) => bucket(given)?,
-    };
-    let restored = restore_stored(&volumes, &request, &key, given, &asked).await;
-    if matches!(
-        restored,
-        Err(VolumeError::Unconfirmed(_) | VolumeError::Undecided(_))
-    ) {
-        volumes.keep_sets().await?;
-    }
-    restored.map(message)
+    volumes.restore_opened(&request, opened).await
 }
 
 async fn restore_stored(
     volumes: &Volumes,
-    request: &VolumeRestore,
     key: &Key,
     given: Location,
     asked: &v1::RestoreVolumeRequest,
@@ -207,7 +248,12 @@ async fn restore_stored(
     let (location, note, doubts) = match (backup_sets::names_object(&given), &asked.set) {
         (false, _) => {
             let (saved, doubts) = volumes.choose(&store, &given, asked).await?;
-            (saved.location.clone(), saved.note(&asked.name), doubts)
+            let is_own = asked.from.is_none() && !asked.is_export;
+            (
+                saved.location.clone(),
+                saved.note(&asked.name).filter(|_| is_own),
+                doubts,
+            )
         }
         (true, None) => (given, None, Vec::new()),
         (true, Some(_)) => {
@@ -216,9 +262,9 @@ async fn restore_stored(
             )));
         }
     };
-    let download = store.get(&location).await?.blocking();
+    let opened = open_stored(&store, &location, key).await?;
     volumes.note(format!("reading {location}"));
-    match volumes.restore(request, key, download).await {
+    match use_backup(volumes, asked, opened).await {
         Err(VolumeError::Unconfirmed(question)) => Err(VolumeError::Unconfirmed(
             [vec![question], doubts].concat().join(" "),
         )),

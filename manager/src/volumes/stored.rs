@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use swarmlet_aws::store::{Store, StoreError};
-use swarmlet_core::backup_sets::{self, Content, History, Item, Saved};
+use swarmlet_core::backup_schedule::recorded_backup;
+use swarmlet_core::backup_sets::{self, BackupSet, BackupSize, Content, History, Item, Saved};
 use swarmlet_core::command::Command;
 use swarmlet_core::model::{BackupNote, LastBackup, Location, Operation};
 use swarmlet_core::operations::members::{MemberVolumes, backup_name, backup_record};
@@ -12,6 +13,7 @@ use swarmlet_core::schema;
 use swarmlet_proto::v1;
 use swarmlet_proto::v1::volume_progress::Kind;
 
+use super::backup::ScheduledSet;
 use super::driver::{new_operation, short};
 use super::{Result, VolumeBackup, VolumeDone, VolumeError, Volumes, failed, size};
 
@@ -25,6 +27,7 @@ impl Volumes {
         request: &VolumeBackup,
         store: &Store,
         place: &Location,
+        scheduled: Option<&ScheduledSet<'_>>,
     ) -> Result<VolumeDone> {
         let (name, key) = (&request.name, (self.key)(&self.raft.state())?);
         let set = Some(place).filter(|it| !backup_sets::names_object(it));
@@ -41,11 +44,19 @@ impl Volumes {
         let item = Item::Volume(name.clone()).name();
         let location = set.map_or(place.clone(), |set| set.join(&item));
         let upload = store.put(&location).await?.blocking();
-        let (upload, mut note, mut done) = self.back_up(request, &key, upload).await?;
+        let (upload, mut note, mut done) =
+            self.back_up_in(request, &key, scheduled, upload).await?;
         if let Some(set) = set {
             let (data, is_dump) = (note.data, note.backup.is_dump);
             let item = Item::Data(name.clone(), Content { data, is_dump });
-            store.put(&set.join(&item.name())).await?.finish().await?;
+            let stored = note.backup.bytes;
+            let size = note
+                .backup
+                .restored_bytes
+                .map(|restored| Item::Size(name.clone(), BackupSize { stored, restored }));
+            for item in [item].into_iter().chain(size) {
+                store.put(&set.join(&item.name())).await?.finish().await?;
+            }
         }
         upload.into_inner().finish().await?;
         note.backup.location = location.to_string();
@@ -58,14 +69,11 @@ impl Volumes {
     /// The size of a larger backup that is still kept. A second small backup does not mean that the data is back.
     async fn still_shrunk(&self, store: &Store, name: &str, new: &Location) -> Option<u64> {
         let state = self.raft.state();
-        backup_record(&state, name)?
-            .last_backup
-            .as_ref()?
-            .shrunk_from?;
+        recorded_backup(&state, name)?.shrunk_from?;
         let prefix = &state.backup_schedule()?.destination;
         let history = self.history(store, prefix, name).await.ok()?;
         let saved = history.all().find(|it| it.location == *new)?;
-        Some(history.larger_than(saved)?.bytes)
+        Some(history.larger_than(saved)?.compared_bytes)
     }
 
     /// Tells the cluster about a backup that is stored, and the user if it has shrunk.
@@ -76,12 +84,13 @@ impl Volumes {
                 "the files of one member are no backup of its service: make one with --dump";
             return done.warnings.push(warning.to_owned());
         }
-        let volume = backup_record(&state, &note.volume).filter(|it| it.data() == note.data);
+        let is_same =
+            backup_record(&state, &note.volume).is_none_or(|volume| volume.data() == note.data);
         note.backup = note
             .backup
-            .following(volume.and_then(|it| it.last_backup.as_ref()));
+            .following(recorded_backup(&state, &note.volume).filter(|_| is_same));
         done.warnings.extend(note.backup.shrunk_from.map(|earlier| {
-            let (now, earlier) = (size(note.backup.bytes), size(earlier));
+            let (now, earlier) = (size(note.backup.compared_bytes()), size(earlier));
             format!("this backup has only {now}, and an earlier one had {earlier}: check that no data is missing \
                  from the volume")
         }));
@@ -105,13 +114,17 @@ impl Volumes {
         prefix: &Location,
         name: &str,
     ) -> Result<History> {
-        let (sets, state) = (store.sets(prefix).await?, self.raft.state());
+        self.history_in(&store.sets(prefix).await?, prefix, name)
+    }
+
+    fn history_in(&self, sets: &[BackupSet], prefix: &Location, name: &str) -> Result<History> {
+        let state = self.raft.state();
         let name = &backup_name(&state, name);
         let own = state.cluster().map(|cluster| &cluster.id);
-        let newest = backup_sets::newest(prefix, &sets, &Item::Volume(name.to_owned()), own);
+        let newest = backup_sets::newest(prefix, sets, &Item::Volume(name.to_owned()), own);
         let cluster = &newest.map_err(failed)?.cluster;
         Ok(History::new(
-            &sets,
+            sets,
             cluster,
             name,
             backup_record(&state, name),
@@ -125,7 +138,12 @@ impl Volumes {
         prefix: &Location,
         asked: &v1::RestoreVolumeRequest,
     ) -> Result<(Saved, Vec<String>)> {
-        let history = self.history(store, prefix, &asked.name).await?;
+        let (name, sets) = (
+            asked.from.as_ref().unwrap_or(&asked.name),
+            store.sets(prefix).await?,
+        );
+        check_stored(&sets, prefix, &backup_name(&self.raft.state(), name), asked)?;
+        let history = self.history_in(&sets, prefix, name)?;
         let mut candidates = history.candidates();
         // A script that names the prefix has always got the newest backup, and now also gets a warning.
         if asked.location.as_deref() == Some("") {
@@ -146,13 +164,13 @@ impl Volumes {
             format!(
                 "This backup has {}, less than half of an earlier one ({}). If data is missing, restore the earlier \
                  backup with --set {}.",
-                size(saved.bytes),
-                size(larger.bytes),
+                size(saved.compared_bytes),
+                size(larger.compared_bytes),
                 larger.set_name()
             )
         });
         let state = self.raft.state();
-        let last = backup_record(&state, &asked.name).and_then(|it| it.last_backup.as_ref());
+        let last = recorded_backup(&state, name);
         let is_elsewhere =
             |it: &&LastBackup| !it.location.starts_with(&prefix.join("").to_string());
         let is_listed = |last: &LastBackup| {
@@ -187,6 +205,53 @@ impl Volumes {
     }
 }
 
+/// Explains why the sets have no backup of the volume `name` that a request could mean.
+fn check_stored(
+    sets: &[BackupSet],
+    prefix: &Location,
+    name: &str,
+    asked: &v1::RestoreVolumeRequest,
+) -> Result<()> {
+    let has_any = sets.iter().any(|set| set.has_volume(name));
+    let is_meant = |set: &BackupSet| {
+        !has_any
+            || asked
+                .set
+                .iter()
+                .any(|given| given.contains(&backup_sets::time_name(set.time)))
+    };
+    let broken = sets
+        .iter()
+        .rfind(|set| set.without_base.contains(name) && is_meant(set));
+    if let Some((_, base)) = broken.and_then(|set| set.bases().find(|(of, _)| *of == name)) {
+        return Err(failed(format_args!(
+            "this backup has only the changes since backup set {}, whose full backup is missing from {prefix} or cut off: \
+             put that back, or choose a complete set from `swarmlet cluster backups ls`",
+            backup_sets::time_name(base)
+        )));
+    }
+    let last = sets
+        .iter()
+        .rev()
+        .map(|set| Vec::from_iter(set.items.keys().filter_map(Item::volume)))
+        .find(|names| !names.is_empty());
+    let advice = match last.map(|names| names.join(", ")) {
+        _ if has_any => return Ok(()),
+        None if prefix.is_bucket() => "check the name and the prefix".to_owned(),
+        None => "check `swarmlet cluster backups ls`, and that all managers share this directory"
+            .to_owned(),
+        Some(names) if asked.from.is_some() || asked.is_export || asked.is_rehearsal => {
+            format!("the newest backups are of {names}")
+        }
+        Some(names) => format!(
+            "check the name; to restore the backup of another volume ({names}), add --from VOLUME"
+        ),
+    };
+    Err(failed(format_args!(
+        "there is no backup of volume {name} in {prefix}: {advice}"
+    )))
+}
+
 /// `set` is the name of a set, or its location as `cluster backups ls` prints it.
 fn named<'a>(history: &'a History, set: &str, prefix: &Location) -> Result<&'a Saved> {
     let name = set.trim_end_matches('/').rsplit('/').next().unwrap_or(set);
@@ -215,7 +280,11 @@ fn undecided(
         let shrunk = history
             .larger_than(saved)
             .map_or("", |_| "; it has shrunk to less than half");
-        format!("{} from {}, {whose}{shrunk}", size(saved.bytes), saved.set)
+        format!(
+            "{} from {}, {whose}{shrunk}",
+            size(saved.compared_bytes),
+            saved.set
+        )
     };
     if asked.can_choose {
         let sets = several.iter().map(|it| (it.set_name(), describe(it)));

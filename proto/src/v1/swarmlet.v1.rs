@@ -21567,6 +21567,21 @@ pub struct RestoreVolumeRequest {
     /// Whether a load into a primary may replace the present data without a dump of it.
     #[prost(bool, tag = "620")]
     pub skips_safety_dump: bool,
+    /// Restores only this file or directory, while the tasks run.
+    #[prost(bytes = "vec", optional, tag = "630")]
+    pub path: ::core::option::Option<::prost::alloc::vec::Vec<u8>>,
+    /// The answer to `VolumeProgress.linked`.
+    #[prost(bytes = "vec", optional, tag = "631")]
+    pub linked: ::core::option::Option<::prost::alloc::vec::Vec<u8>>,
+    /// The volume whose backup is chosen, instead of `name`.
+    #[prost(string, optional, tag = "632")]
+    pub from: ::core::option::Option<::prost::alloc::string::String>,
+    /// The manager only sends the content of the backup, as a body.
+    #[prost(bool, tag = "633")]
+    pub is_export: bool,
+    /// The client's body is a difference of this length, followed by its base.
+    #[prost(uint64, optional, tag = "634")]
+    pub difference_bytes: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct MoveVolumeRequest {
@@ -21584,7 +21599,7 @@ pub struct MoveVolumeRequest {
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct VolumeProgress {
-    #[prost(oneof = "volume_progress::Kind", tags = "1, 2, 3, 450, 451, 620")]
+    #[prost(oneof = "volume_progress::Kind", tags = "1, 2, 3, 450, 451, 620, 630")]
     pub kind: ::core::option::Option<volume_progress::Kind>,
 }
 /// Nested message and enum types in `VolumeProgress`.
@@ -21608,6 +21623,9 @@ pub mod volume_progress {
         /// A body follows. The client stores it in a new file of this name, and then sends an empty message.
         #[prost(string, tag = "620")]
         SafetyDump(::prost::alloc::string::String),
+        /// Nothing has changed, because the path has hard links to files below this one. The client repeats the request with it.
+        #[prost(bytes, tag = "630")]
+        Linked(::prost::alloc::vec::Vec<u8>),
     }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -21806,6 +21824,56 @@ pub mod volume_data_client {
                 .insert(GrpcMethod::new("swarmlet.v1.VolumeData", "Recover"));
             self.inner.streaming(req, path, codec).await
         }
+        /// `Restore` for a request that version 0.4 would misread: one with `path`, `from`, `is_export` or `difference_bytes`.
+        pub async fn retrieve(
+            &mut self,
+            request: impl tonic::IntoStreamingRequest<Message = super::BulkFrame>,
+        ) -> std::result::Result<
+            tonic::Response<tonic::codec::Streaming<super::BulkFrame>>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarmlet.v1.VolumeData/Retrieve",
+            );
+            let mut req = request.into_streaming_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("swarmlet.v1.VolumeData", "Retrieve"));
+            self.inner.streaming(req, path, codec).await
+        }
+        /// `BackUp` without a stop of the tasks.
+        pub async fn back_up_live(
+            &mut self,
+            request: impl tonic::IntoStreamingRequest<Message = super::BulkFrame>,
+        ) -> std::result::Result<
+            tonic::Response<tonic::codec::Streaming<super::BulkFrame>>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarmlet.v1.VolumeData/BackUpLive",
+            );
+            let mut req = request.into_streaming_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("swarmlet.v1.VolumeData", "BackUpLive"));
+            self.inner.streaming(req, path, codec).await
+        }
         /// Takes a `MoveVolumeRequest`. The move continues if the client disconnects.
         pub async fn relocate(
             &mut self,
@@ -21904,6 +21972,28 @@ pub mod volume_data_server {
             &self,
             request: tonic::Request<tonic::Streaming<super::BulkFrame>>,
         ) -> std::result::Result<tonic::Response<Self::RecoverStream>, tonic::Status>;
+        /// Server streaming response type for the Retrieve method.
+        type RetrieveStream: tonic::codegen::tokio_stream::Stream<
+                Item = std::result::Result<super::BulkFrame, tonic::Status>,
+            >
+            + std::marker::Send
+            + 'static;
+        /// `Restore` for a request that version 0.4 would misread: one with `path`, `from`, `is_export` or `difference_bytes`.
+        async fn retrieve(
+            &self,
+            request: tonic::Request<tonic::Streaming<super::BulkFrame>>,
+        ) -> std::result::Result<tonic::Response<Self::RetrieveStream>, tonic::Status>;
+        /// Server streaming response type for the BackUpLive method.
+        type BackUpLiveStream: tonic::codegen::tokio_stream::Stream<
+                Item = std::result::Result<super::BulkFrame, tonic::Status>,
+            >
+            + std::marker::Send
+            + 'static;
+        /// `BackUp` without a stop of the tasks.
+        async fn back_up_live(
+            &self,
+            request: tonic::Request<tonic::Streaming<super::BulkFrame>>,
+        ) -> std::result::Result<tonic::Response<Self::BackUpLiveStream>, tonic::Status>;
         /// Server streaming response type for the Relocate method.
         type RelocateStream: tonic::codegen::tokio_stream::Stream<
                 Item = std::result::Result<super::BulkFrame, tonic::Status>,
@@ -22119,6 +22209,94 @@ pub mod volume_data_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = RecoverSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.streaming(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/swarmlet.v1.VolumeData/Retrieve" => {
+                    #[allow(non_camel_case_types)]
+                    struct RetrieveSvc<T: VolumeData>(pub Arc<T>);
+                    impl<T: VolumeData> tonic::server::StreamingService<super::BulkFrame>
+                    for RetrieveSvc<T> {
+                        type Response = super::BulkFrame;
+                        type ResponseStream = T::RetrieveStream;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<tonic::Streaming<super::BulkFrame>>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as VolumeData>::retrieve(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = RetrieveSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.streaming(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/swarmlet.v1.VolumeData/BackUpLive" => {
+                    #[allow(non_camel_case_types)]
+                    struct BackUpLiveSvc<T: VolumeData>(pub Arc<T>);
+                    impl<T: VolumeData> tonic::server::StreamingService<super::BulkFrame>
+                    for BackUpLiveSvc<T> {
+                        type Response = super::BulkFrame;
+                        type ResponseStream = T::BackUpLiveStream;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<tonic::Streaming<super::BulkFrame>>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as VolumeData>::back_up_live(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = BackUpLiveSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

@@ -198,6 +198,7 @@ services:
     image: files
     volumes:
       - uploads:/uploads
+      - media:/media
       - rows:/rows
       - postgres:/postgres
       - mariadb:/mariadb
@@ -275,6 +276,7 @@ networks:
   outside: {external: true}
 volumes:
   uploads: {x-backup: true}
+  media: {x-backup: live}
   rows: {x-backup: {dump: pg_dumpall, load: postgres}}
   postgres: {x-backup: postgres}
   mariadb: {x-backup: mariadb}

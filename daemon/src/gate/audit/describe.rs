@@ -132,11 +132,12 @@ fn with_object(rpc: &str, message: &[u8]) -> Option<(&'static str, String)> {
         "Control/RemoveVolume" => ("volume rm", read::<v1::RemoveVolumeRequest>(message).name),
         "Control/RemoveVolumeCopy" => ("volume rm --node", read::<v1::VolumeCopyRequest>(message).name),
         "Control/UseVolume" => ("volume use", read::<v1::VolumeCopyRequest>(message).name),
-        "VolumeData/BackUp" => ("volume backup", read_bulk::<v1::BackUpVolumeRequest>(message).name),
+        "VolumeData/BackUp" | "VolumeData/BackUpLive" => ("volume backup", read_bulk::<v1::BackUpVolumeRequest>(message).name),
         "VolumeData/Relocate" => ("volume move", read_bulk::<v1::MoveVolumeRequest>(message).name),
-        "VolumeData/Restore" | "VolumeData/Recover" => {
-            let it: v1::RestoreVolumeRequest = read_bulk(message);
-            (if it.is_rehearsal { "volume verify" } else { "volume restore" }, it.name)
+        "VolumeData/Restore" | "VolumeData/Recover" | "VolumeData/Retrieve" => match read_bulk::<v1::RestoreVolumeRequest>(message) {
+            request if request.is_export => ("volume export", request.name),
+            request if request.is_rehearsal => ("volume verify", request.name),
+            request => ("volume restore", request.name),
         }
         _ => return None,
     })
