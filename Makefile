@@ -341,7 +341,7 @@ bench-network: bench-binaries ## Networks on both paths, compared with Docker Sw
 bench-node: bench-binaries ## A node's balancer: 1,000 ports published, 20 upgrades under load (as root; 5 minutes).
 	$(BENCH)
 
-bench-cluster: bench-binaries ## A cluster compared with Docker Swarm on the same engines (as root; 15 minutes). ARGS=--moves: a volume's move. ARGS=--images: a built image.
+bench-cluster: bench-binaries ## A cluster compared with Docker Swarm on the same engines (as root; 15 minutes). ARGS=--moves: a volume's move. ARGS=--images: a built image. ARGS=--backups: live backups.
 	$(BENCH)
 
 bench-scale: bench-binaries ## Idle nodes compared with Docker Swarm; 100 nodes with 1,000 tasks (as root; 10 minutes). ARGS=--nodes=200.

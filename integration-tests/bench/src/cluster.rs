@@ -3,6 +3,7 @@
 //! The results come from the engines and from the replies to commands, not from the systems' own reports. See
 //! `cluster/method.md`.
 
+mod backups;
 mod engine;
 mod images;
 mod moves;
@@ -32,6 +33,9 @@ pub(crate) struct Instead {
     /// of so many megabytes; the engines need five times as much memory.
     #[arg(long, value_name = "MB", num_args = 0..=1, default_missing_value = "2000", conflicts_with = "moves")]
     images: Option<u64>,
+    /// Instead, measure live backups of so many files of 20 kB, and of ten times as many, and write backups.md.
+    #[arg(long, value_name = "FILES", num_args = 0..=1, default_missing_value = "100000", conflicts_with_all = ["moves", "images"])]
+    backups: Option<usize>,
 }
 
 impl Instead {
@@ -39,6 +43,7 @@ impl Instead {
         match (self.moves, self.images) {
             (Some(_), _) => moves::SUBJECT,
             (_, Some(_)) => images::SUBJECT,
+            _ if self.backups.is_some() => backups::SUBJECT,
             (None, None) => SUBJECT,
         }
     }
@@ -48,6 +53,10 @@ pub(crate) fn measure(session: &mut Session, instead: &Instead) -> Result<()> {
     if let Some(files) = instead.moves {
         let hosts = start(session, 3)?;
         return moves::measure(session, &hosts, files);
+    }
+    if let Some(files) = instead.backups {
+        let hosts = start(session, 2)?;
+        return backups::measure(session, &hosts, files);
     }
     if let Some(large) = instead.images {
         let hosts = start(session, 4)?;

@@ -75,8 +75,8 @@ pub(super) fn measure(session: &mut Session, hosts: &Hosts, files: usize) -> Res
     })
 }
 
-/// One manager, two workers, and a service with the volume on the first worker.
-fn begin(hosts: &Hosts) -> Result<()> {
+/// One manager, workers, and a service with the volume on the first worker.
+pub(super) fn begin(hosts: &Hosts) -> Result<()> {
     nodes::form(&Vec::from_iter(hosts), "worker")?;
     let run = |words: &str| nodes::swarmlet(&hosts[0], words);
     let constraint = format!("node.hostname=={}", hosts[1].name());
