@@ -44,5 +44,6 @@ mod swarm;
 mod tour;
 mod updates;
 mod upgrade;
+mod uploads;
 mod volume_data;
 mod web_page;

@@ -190,6 +190,7 @@ const PAGES: &[(&str, Example)] = &[
     ("docs/comparison.md", NO_EXAMPLE),
     ("docs/reference/aws.md", NO_EXAMPLE),
     ("docs/reference/backups.md", NO_EXAMPLE),
+    ("docs/reference/file-backups.md", NO_EXAMPLE),
     ("docs/reference/primary-backups.md", NO_EXAMPLE),
     ("docs/reference/command-line.md", NO_EXAMPLE),
     ("docs/reference/compose.md", NO_EXAMPLE),
