@@ -179,6 +179,10 @@ const PAGES: &[(&str, Example)] = &[
         DoesNotRun("needs databases: `network::applications` runs its sections"),
     ),
     (
+        "docs/guides/postgres.md",
+        DoesNotRun("needs two versions of PostgreSQL: `recovery::loads` upgrades to a stand-in"),
+    ),
+    (
         "docs/guides/postgres-ha.md",
         DoesNotRun("needs Patroni: `postgres_ha` includes the example, and runs the sections"),
     ),
@@ -191,6 +195,7 @@ const PAGES: &[(&str, Example)] = &[
     ("docs/reference/aws.md", NO_EXAMPLE),
     ("docs/reference/backups.md", NO_EXAMPLE),
     ("docs/reference/file-backups.md", NO_EXAMPLE),
+    ("docs/reference/primary.md", NO_EXAMPLE),
     ("docs/reference/primary-backups.md", NO_EXAMPLE),
     ("docs/reference/command-line.md", NO_EXAMPLE),
     ("docs/reference/compose.md", NO_EXAMPLE),

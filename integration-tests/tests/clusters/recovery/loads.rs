@@ -60,6 +60,34 @@ fn a_failed_view_or_an_old_password_does_not_cost_the_rows() -> Result<()> {
     Ok(())
 }
 
+/// The steps of `docs/guides/postgres.md`. A command that refuses the old files stands in for the new image.
+#[test]
+fn a_major_upgrade_is_restoring_and_gets_no_warning() -> Result<()> {
+    let shop = start()?;
+    shop.deploy("postgres", "host1")?;
+    shop.ok("swarmlet exec shop_db touch /var/lib/postgresql/data/old
+         swarmlet service scale shop_web=0
+         swarmlet volume backup shop_data upgrade.backup --dump postgres")?;
+    let version =
+        r#"--args "sh -c 'test ! -e /var/lib/postgresql/data/old && exec /image/start-postgres'""#;
+    shop.refused(
+        &format!("swarmlet service update {version} --update-failure-action pause shop_db"),
+        "paused",
+    )?;
+    let restore = format!("{RESTORE} upgrade.backup && mv upgrade.backup upgraded.backup");
+    let said = shop.ok(&format!(
+        "({restore}) 2>&1 &
+         while kill -0 $!; do swarmlet service ls 2>&1; sleep 1; done; wait $!"
+    ))?;
+    ensure!(
+        said.contains("shop_db: restoring") && !said.contains("WARNING"),
+        "{said}"
+    );
+    ensure!(shop.first_rows()? == FIRST_ROWS);
+    shop.refused(&restore, "upgrade.backup")?;
+    Ok(())
+}
+
 #[test]
 fn a_load_that_redis_overwrites_fails() -> Result<()> {
     let shop = start()?;
