@@ -106,7 +106,7 @@ fn messages_about_a_file_name_its_service_and_use_its_syntax() {
     check(
         "deploy: {update_config: {order: start-first}}",
         "",
-        "destroys a database",
+        "both write to",
         1,
     );
     check("cpus: 4000", "", "service m_web: a limit of 4000 CPUs", 1);

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use super::inner_volumes::InnerVolume;
 use crate::model::{
-    ContainerSpec, Mount, NAMESPACE_LABEL, Service, ServiceMode, ServiceSpec, Task, Timestamp,
-    UpdateConfig, UpdateOrder, printable,
+    BackupMethod, ContainerSpec, Mount, NAMESPACE_LABEL, Service, ServiceMode, ServiceSpec, Task,
+    Timestamp, UpdateConfig, UpdateOrder, printable,
 };
 use crate::state::State;
 
@@ -18,18 +18,35 @@ const WAIT_BEGINS_WITHIN: Duration = Duration::from_secs(10);
 
 const PER_SLOT: &str = "-{{.Task.Slot}}";
 
-/// Warns if an update or a rollback runs two tasks on data that otherwise has one writer.
+/// Warns if an update or a rollback runs two tasks on data that otherwise has one writer. The mark `live` says that a
+/// volume has no database. Other volumes may have an unknown one, such as `SQLite`.
 #[must_use]
 pub fn two_writers(spec: &ServiceSpec) -> Option<String> {
-    let data = spec.exclusive_data()?.describe();
+    let method = |mount: &Mount| {
+        spec.backup_marks()
+            .find_map(|(source, method)| (source == mount.source).then_some(method))
+    };
+    let database = spec.exclusive_mounts().find(|mount| {
+        spec.database_in(&mount.source).is_some()
+            || matches!(method(mount), Some(BackupMethod::Dump(_)))
+    });
+    let unknown = spec
+        .exclusive_mounts()
+        .find(|mount| method(mount) != Some(BackupMethod::Live));
+    let data = database.or(unknown)?.describe();
+    let risk = if database.is_some() {
+        ", which destroys a database.\nUnless the program allows two writers"
+    } else {
+        ". That is safe for separate files, such as uploads.\nIf the program keeps a database there, or needs to be the only writer"
+    };
     let updates = overlap(spec, &spec.update, "update");
     let (what, setting) = match updates {
         Some(setting) => ("an update", setting),
         None => ("a rollback", overlap(spec, &spec.rollback, "rollback")?),
     };
     Some(format!(
-        "during {what} of service {}, the old and the new task both write to {}, which destroys a database.\n\
-         Unless the program allows two writers, remove {setting}, or mount the data read-only.\n",
+        "during {what} of service {}, the old and the new task both write to {}{risk}, remove {setting}, or mount the \
+         data read-only.\n",
         spec.name,
         printable(&data)
     ))
@@ -260,10 +277,46 @@ mod tests {
         assert_eq!(one_host(&with(3, "uploads-{{.Task.Slot}}"), None), None);
     }
 
+    fn database() -> Mount {
+        Mount {
+            target: "/var/lib/mysql".to_owned(),
+            ..volume("data")
+        }
+    }
+
+    #[test]
+    fn uploads_are_not_called_a_database_and_hide_none() {
+        let warning = |mark: &str, other: Option<Mount>| {
+            start_first(volume("media"), |spec| {
+                spec.labels
+                    .insert("swarmlet.backup.media".to_owned(), mark.to_owned());
+                spec.task.containers[0].mounts.extend(other);
+            })
+        };
+        assert_eq!(warning("live", None), None);
+        for (mark, other, expected) in [
+            (
+                "files",
+                None,
+                "volume media. That is safe for separate files",
+            ),
+            (
+                "dump:sqlite3 db .dump",
+                None,
+                "volume media, which destroys",
+            ),
+            ("files", Some(database()), "volume data, which destroys"),
+            ("live", Some(database()), "volume data, which destroys"),
+        ] {
+            let text = warning(mark, other).unwrap();
+            assert!(text.contains(expected), "{text}");
+        }
+    }
+
     #[test]
     fn start_first_with_a_written_volume_is_named() {
         assert_eq!(
-            start_first(volume("data"), |_| {}).unwrap(),
+            start_first(database(), |_| {}).unwrap(),
             "during an update of service db, the old and the new task both write to volume data, which destroys a \
              database.\nUnless the program allows two writers, remove --update-order start-first, or mount the data \
              read-only.\n"

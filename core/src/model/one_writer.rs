@@ -158,6 +158,11 @@ impl Task {
 impl ServiceSpec {
     /// A mount with data, local or shared, to which only one task writes unless an update overlaps two.
     pub(crate) fn exclusive_data(&self) -> Option<&Mount> {
+        self.exclusive_mounts().next()
+    }
+
+    /// All mounts that only one task writes to at a time.
+    pub(crate) fn exclusive_mounts(&self) -> impl Iterator<Item = &Mount> {
         let is_exclusive = |mount: &Mount| match self.mode {
             ServiceMode::Replicated { replicas } => {
                 replicas == 1 || mount.contains(|found| found == Placeholder::TaskSlot)
@@ -167,8 +172,8 @@ impl ServiceSpec {
         };
         let is_of_task = |found| matches!(found, Placeholder::TaskId | Placeholder::TaskName);
         let mounts = self.task.containers.iter().flat_map(|one| &one.mounts);
-        let mut data = mounts.filter(|mount| mount.is_written() && !mount.is_of_the_host());
-        data.find(|mount| is_exclusive(mount) && !mount.contains(is_of_task))
+        let data = mounts.filter(|mount| mount.is_written() && !mount.is_of_the_host());
+        data.filter(move |mount| is_exclusive(mount) && !mount.contains(is_of_task))
     }
 }
 
