@@ -85,6 +85,16 @@ impl Node {
     /// The label over which the leader spreads managers.
     pub const ZONE: &str = "zone";
 
+    /// The label in which `swarmlet reboot` records its work on the node.
+    pub(crate) const REBOOT: &str = "swarmlet.reboot";
+
+    /// When `swarmlet reboot` began its unfinished work on the node, by the clock of the user's computer.
+    pub(crate) fn rebooting_since(&self) -> Option<Timestamp> {
+        let mut words = self.spec.labels.get(Self::REBOOT)?.split(' ');
+        let since = words.find_map(|word| word.strip_prefix("since="))?;
+        since.parse().ok().map(Timestamp)
+    }
+
     /// Whether its heartbeats arrive.
     #[must_use]
     pub fn is_ready(&self) -> bool {

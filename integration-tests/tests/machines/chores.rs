@@ -120,7 +120,11 @@ pub(crate) fn nfs_is_backed_up_live(laptop: &Laptop) -> Result<()> {
 }
 
 fn ensure_cluster(laptop: &Laptop) -> Result<()> {
-    if laptop.done("./swarmlet node ls").is_ok() {
+    if laptop
+        .directory()
+        .join("configuration/swarmlet/context.json")
+        .exists()
+    {
         return Ok(());
     }
     for machine in laptop.machines() {

@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
-use swarmlet_core::model::NodeId;
+use futures_util::future::join_all;
+use swarmlet_core::model::{Node, NodeId};
 use swarmlet_core::reboot::BootFacts;
 use tokio::time::timeout;
 
 use crate::commands::up::facts::Facts;
-use crate::remote::{Failure, Session, SshHost};
+use crate::remote::{Failure, Session, SshHost, Target, managers, network_name};
 
 /// Time for a login, the daemon's answer and the package manager's.
 const INSPECTION_TIMEOUT: Duration = Duration::from_secs(90);
@@ -21,6 +22,56 @@ pub(super) struct InspectedHost {
     pub(super) cluster: String,
     pub(super) facts: BootFacts,
     pub(super) starts_at_boot: bool,
+}
+
+/// Replaces the names of nodes with their hosts in the context. Other names are left to `ssh`.
+pub(super) async fn resolve(named: &[SshHost], target: &Target) -> anyhow::Result<Vec<SshHost>> {
+    let (known, mut hosts) = (target.chosen_hosts()?, named.to_vec());
+    if known.is_empty()
+        || named
+            .iter()
+            .all(|host| known.contains(host) || host.to_string().contains('@'))
+    {
+        return Ok(hosts);
+    }
+    // The hosts may belong to another cluster, so the context need not work.
+    let (Ok(client), Ok(known)) = (target.connect().await, managers(&known).await) else {
+        return Ok(hosts);
+    };
+    for (node, _) in client.nodes().await.unwrap_or_default() {
+        for host in hosts
+            .iter_mut()
+            .filter(|host| host.to_string() == node.description.hostname)
+        {
+            if let Some(found) = host_of(&node, &known).await {
+                *host = found;
+            }
+        }
+    }
+    Ok(hosts)
+}
+
+/// The address also finds a host that is rebooting. Behind NAT, only the host itself can tell.
+async fn host_of(node: &Node, known: &[SshHost]) -> Option<SshHost> {
+    let names = [
+        node.description.address.to_string(),
+        node.description.hostname.clone(),
+    ];
+    let (inspected, mut by_address) = (join_all(known.iter().map(inspect)).await, None);
+    for (ssh, result) in known.iter().zip(inspected) {
+        match result {
+            Ok(host) if host.facts.node == node.id => return Some(host.ssh),
+            Err(_)
+                if network_name(ssh)
+                    .await
+                    .is_some_and(|name| names.contains(&name)) =>
+            {
+                by_address = Some(ssh.clone())
+            }
+            _ => {}
+        }
+    }
+    by_address
 }
 
 pub(super) async fn inspect(ssh: &SshHost) -> Result<InspectedHost, Failure> {

@@ -36,6 +36,8 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Firewalls block clients that connect more often: `ufw limit` allows five logins in 30 s.
 const LOGIN_INTERVAL: Duration = Duration::from_secs(7);
 
+const STOPPED: &str = "Stopped. A drained host stays drained until you repeat this command, which reboots no host twice.";
+
 type Hosts = BTreeMap<NodeId, InspectedHost>;
 
 /// `swarmlet reboot`.
@@ -46,7 +48,7 @@ pub(crate) async fn run(args: &RebootArgs, target: &Target) -> Result<ExitCode> 
     let named = if args.hosts.is_empty() {
         target.chosen_hosts()?
     } else {
-        args.hosts.clone()
+        host::resolve(&args.hosts, target).await?
     };
     ensure!(
         !named.is_empty(),
@@ -96,11 +98,19 @@ pub(crate) async fn run(args: &RebootArgs, target: &Target) -> Result<ExitCode> 
         eprintln!("Nothing was changed.");
         return Ok(ExitCode::FAILURE);
     }
-    if let Err(error) = carry_out(&mut run, &hosts, &mut connection, args).await {
+    let result = tokio::select! {
+        result = carry_out(&mut run, &hosts, &mut connection, args) => result,
+        Ok(()) = tokio::signal::ctrl_c() => {
+            eprintln!("{STOPPED}");
+            if args.run.is_some() {
+                eprintln!("A --run command that has started continues on its host.");
+            }
+            return Ok(ExitCode::from(130));
+        }
+    };
+    if let Err(error) = result {
         if !error.is::<RebootError>() {
-            eprintln!(
-                "Stopped. A drained host stays drained until you repeat this command, which reboots no host twice."
-            );
+            eprintln!("{STOPPED}");
         }
         return Err(error);
     }

@@ -25,6 +25,7 @@
 //! | a volume's node is down, or its dump fails | the other volumes and the cluster are stored; the set stays incomplete |
 //! | attempts keep failing | pauses double up to the interval; each volume keeps its last backup; `doctor` and a notification say so |
 //! | a set takes longer than the interval | the next one waits for half an interval, or for its time of day, so that tasks run in between |
+//! | `swarmlet reboot` works on a host | the next set waits for at most an hour, unless a user asks for it |
 //! | all managers were off for several intervals | one set is made |
 //! | the destination is changed or removed | the attempt ends; the old destination is not touched again |
 //! | the cluster is restored on a new host | nothing is due until its volumes have returned, for at most an hour |
@@ -43,7 +44,7 @@ use swarmlet_primitives::Backoff;
 use crate::command::Command;
 use crate::model::{
     BackupFailure, BackupMethod, BackupSchedule, GoodBackup, InvalidSpec, LastBackup, Location,
-    Mount, MountKind, Part, Placeholder, Service, Timestamp, Version, cut, template,
+    Mount, MountKind, Node, Part, Placeholder, Service, Timestamp, Version, cut, template,
 };
 use crate::rules::members::{MemberVolumes, backup_name, backup_record};
 use crate::state::State;
@@ -69,6 +70,9 @@ const FIRST_PAUSE: Duration = Duration::from_secs(300);
 
 /// How long sets wait for the volumes of a restored cluster. One that cannot return must not end all backups.
 const RETURN_WITHIN: Duration = Duration::from_secs(3600);
+
+/// How long a set waits for the reboot of a host. An abandoned reboot must not end all backups.
+const REBOOT_WITHIN: Duration = Duration::from_secs(3600);
 
 /// Every manager stores the reason. It has room for the errors of a few volumes.
 const MAX_REASON_BYTES: usize = 2000;
@@ -106,7 +110,12 @@ pub fn due(state: &State, now: Timestamp) -> Option<Due> {
     if is_paused(state, now) {
         return None;
     }
-    if schedule.requested.is_some() || now >= schedule.next_set() {
+    // A set would lack the volumes of a host that is drained or down.
+    let is_rebooting = state
+        .nodes()
+        .filter_map(Node::rebooting_since)
+        .any(|since| now < since.min(schedule.next_set()).after(REBOOT_WITHIN));
+    if schedule.requested.is_some() || (now >= schedule.next_set() && !is_rebooting) {
         return Some(Due::Begin);
     }
     let open = schedule.open?;

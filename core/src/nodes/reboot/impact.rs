@@ -1,10 +1,10 @@
 //! Predicts what users notice of a reboot.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use super::{hostname, is_single_node, replicas};
-use crate::model::{Availability, Node, Role, Service, Task};
+use crate::model::{Availability, Node, NodeId, Role, Service, Task};
 use crate::scheduler::could_take;
 use crate::state::State;
 
@@ -90,7 +90,9 @@ pub fn impacts(state: &State, nodes: &[&Node]) -> BTreeSet<Impact> {
         .filter(|node| node.spec.role == Role::Manager)
         .count();
     for node in nodes {
-        let immovable = replicas::immovable(state, node);
+        let all = replicas::services(state).flat_map(|service| located_tasks(state, service));
+        let own = all.filter(|task| location(state, task) == Some(&node.id));
+        let immovable = replicas::immovable_among(state, node, own);
         impacts.extend(
             replicas::services(state)
                 .filter_map(|service| of_service(state, node, service, &immovable)),
@@ -109,14 +111,11 @@ fn of_service(
     immovable: &[&Task],
 ) -> Option<Impact> {
     let name = service.spec.name.clone();
-    let serving: Vec<_> = state
-        .tasks_of(&service.id)
-        .filter(|task| replicas::serves(state, task))
-        .collect();
+    let tasks = located_tasks(state, service);
     let own = || {
-        serving
+        tasks
             .iter()
-            .filter(|task| task.node.as_ref() == Some(&node.id))
+            .filter(|task| location(state, task) == Some(&node.id))
     };
     own().next()?;
     if service.spec.has_standbys() && !is_single_node(state) {
@@ -128,10 +127,10 @@ fn of_service(
         .iter()
         .filter(|task| task.service == service.id)
         .collect();
-    let remaining = serving.len() - lost.len();
+    let remaining = tasks.len() - lost.len();
     if remaining > 0 && lost.len() < 2 {
         let stops_first = service.has_one_writer() || service.spec.has_primary();
-        return (stops_first && own().count() == serving.len()).then_some(Impact::Restart(name));
+        return (stops_first && own().count() == tasks.len()).then_some(Impact::Restart(name));
     }
     let moves: BTreeSet<_> = lost
         .iter()
@@ -143,6 +142,23 @@ fn of_service(
         remaining,
         moves: moves.into_iter().collect(),
     })
+}
+
+/// One task for each replica. A backup or an update may have stopped it, and it then runs again before the drain.
+fn located_tasks<'a>(state: &'a State, service: &Service) -> Vec<&'a Task> {
+    let tasks = state
+        .tasks_of(&service.id)
+        .filter(|task| task.is_live() && location(state, task).is_some());
+    let mut tasks: Vec<_> = tasks.collect();
+    tasks.sort_by_key(|task| (task.is_member(), task.status.state));
+    let by_slot: BTreeMap<_, _> = tasks.into_iter().map(|task| (task.slot, task)).collect();
+    by_slot.into_values().collect()
+}
+
+fn location<'a>(state: &'a State, task: &'a Task) -> Option<&'a NodeId> {
+    task.node
+        .as_ref()
+        .or_else(|| Some(&replicas::tied_volumes(state, task).next()?.node))
 }
 
 /// A move takes the other volumes of the task along.

@@ -10,7 +10,7 @@ use crate::random::tie;
 use crate::state::State;
 
 /// The label with a node's [`Turn`].
-pub(super) const TURN_LABEL: &str = "swarmlet.reboot";
+pub(super) const TURN_LABEL: &str = Node::REBOOT;
 
 /// The label with the finished work of all hosts. One node has it between turns, so one write ends a run.
 pub(super) const PROGRESS_LABEL: &str = "swarmlet.rebooted";

@@ -157,6 +157,18 @@ pub(super) fn tied_volumes<'a>(
 
 /// The serving tasks of a node for which no other node has a place.
 pub(super) fn immovable<'a>(state: &'a State, node: &'a Node) -> Vec<&'a Task> {
+    immovable_among(
+        state,
+        node,
+        state.tasks_on(&node.id).filter(|task| serves(state, task)),
+    )
+}
+
+pub(super) fn immovable_among<'a>(
+    state: &State,
+    node: &Node,
+    tasks: impl Iterator<Item = &'a Task>,
+) -> Vec<&'a Task> {
     let others = state.nodes().filter(|other| other.id != node.id);
     let mut others: Vec<_> = others
         .map(|other| (other, state.load(&other.id).into_owned()))
@@ -180,8 +192,5 @@ pub(super) fn immovable<'a>(state: &'a State, node: &'a Node) -> Vec<&'a Task> {
         load.add(task);
         false
     };
-    state
-        .tasks_on(&node.id)
-        .filter(|task| serves(state, task) && stays(task))
-        .collect()
+    tasks.filter(|task| stays(task)).collect()
 }

@@ -1,5 +1,6 @@
 use super::simulation::Simulation;
 use super::*;
+use crate::backup_schedule::{self, Due, Settings};
 use crate::model::Availability::{Active, Drain, Pause};
 use crate::model::{NodeState, TaskState};
 use crate::testing::{node_id, spec, volume};
@@ -46,6 +47,19 @@ fn the_plan_names_each_pause_and_its_cure() {
         "db pauses briefly when its primary hands over",
         "Changes to the cluster pause while a manager is down, because it has only two managers",
     ];
+    assert_eq!(plan(&simulation), expected);
+    // Replicas that wait for a new start pause, too.
+    simulation.world.availability(1, Pause);
+    for task in simulation
+        .world
+        .members()
+        .iter()
+        .filter(|task| task.service_name == "uploads")
+    {
+        simulation.world.report(&task.id, TaskState::Failed);
+    }
+    simulation.world.settle();
+    simulation.world.availability(1, Active);
     assert_eq!(plan(&simulation), expected);
     large.name = "other".to_owned();
     simulation.world.create(7, large);
@@ -196,6 +210,55 @@ fn a_run_for_fewer_hosts_must_include_the_unfinished_one() {
             .all(|node| node.spec.labels.is_empty())
     );
     assert_eq!(simulation.boots(), [1, 1]);
+}
+
+#[test]
+fn a_reboot_and_a_scheduled_backup_wait_for_each_other() {
+    let mut world = half_done().world;
+    let settings = Settings {
+        destination: "/backups".parse().ok(),
+        ..Settings::default()
+    };
+    let mut schedule = backup_schedule::configured(None, &settings, world.now).unwrap();
+    (schedule.requested, schedule.open) = (None, Some(world.now));
+    schedule.interval = Duration::from_secs(60);
+    world.ok(backup_schedule::command(
+        &world.state,
+        Some(schedule.clone()),
+    ));
+    let begins = |seconds| {
+        backup_schedule::due(&world.state, world.now.after(Duration::from_secs(seconds)))
+            == Some(Due::Begin)
+    };
+    assert_eq!([600, 3600].map(begins), [false, true]);
+
+    let mut idle = Simulation::new(2, 1, 1);
+    idle.world
+        .ok(backup_schedule::command(&idle.world.state, Some(schedule)));
+    assert_eq!(
+        obstacle(&idle, 2),
+        Some(Obstacle::Activity("the scheduled backup".to_owned()))
+    );
+}
+
+#[test]
+fn tasks_do_not_advise_to_give_up_the_volumes_of_a_rebooting_host() {
+    let mut world = half_done().world;
+    world.node_is(1, NodeState::Down);
+    world.settle();
+    let reasons = Vec::from_iter(
+        world
+            .members()
+            .into_iter()
+            .filter_map(|task| task.status.error),
+    );
+    assert!(
+        !reasons.is_empty()
+            && reasons
+                .iter()
+                .all(|reason| reason.contains("for a reboot: wait")),
+        "{reasons:?}"
+    );
 }
 
 #[test]

@@ -9,7 +9,6 @@ use crate::model::{
     self, Availability, Impairment, Node, NodeState, Place, ProblemKind, Role, RuntimeKind,
     Timestamp,
 };
-use crate::reboot::Turn;
 use crate::scheduler::{fencing_advice, is_replaced_writer, possible_writers};
 use crate::state::State;
 use crate::{diagnosis, liveness};
@@ -84,7 +83,7 @@ pub fn of_full_disks(disks: &FullDisks) -> Finding {
 
 /// An interrupted command leaves its host drained.
 fn unfinished_reboot(node: &Node) -> Option<Finding> {
-    Turn::of(node)?;
+    node.rebooting_since()?;
     let text = format!(
         "the reboot of {} is not complete",
         node.description.hostname

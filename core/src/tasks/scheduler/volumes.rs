@@ -151,6 +151,9 @@ impl Home<'_> {
             };
         };
         match (node.status.state, node.spec.availability) {
+            (_, Availability::Drain) if node.rebooting_since().is_some() => format!(
+                "{place}, which is drained for a reboot: wait; if `swarmlet reboot` has stopped, run the same command again"
+            ),
             (NodeState::Down, _) => {
                 lost("is down", Some("wait until the node recovers or rejoins"))
             }

@@ -131,6 +131,7 @@ fn fail_interrupt_and_repeat(reboots: &Reboots<'_>) -> Result<()> {
         ensure!(rebooted.len() == boots, "{rebooted:?}");
         Ok(())
     };
+    check("swarmlet reboot host1", 1, "root@10.99.0.1   host1", 0)?;
     check(REBOOT, 1, "Nothing was changed", 0)?;
     check(
         &format!("{REBOOT} --if-required"),
