@@ -77,7 +77,7 @@ fn no_request_fails_during_three_backups_and_the_restore_of_a_file() {
         [ "$(request 127.0.0.1/media/images/logo.png 127.0.0.1/media/images/old | xargs)" = 'logo old' ]
         inside web 'rm images/old'; s cluster backups run
         touch enough; wait; [ ! -e failed ]; [ "$(tail -n 1 stored)" -gt $last ]; [ "$(s service ps -q web)" = "$tasks" ]
-        [ "$(stat -c %s $(newest)/volumes/media.backup)" -lt 50000 ]; says ' base ' s cluster backups ls
+        [ "$(stat -c %s $(newest)/volumes/media.backup)" -lt 50000 ]; says 'media (needs ' s cluster backups ls
         rm -rf exported; mkdir exported; s volume export media | tar -x -C exported; [ ! -e exported/images/old ]
         set +x; for n in $(seq $last); do [ "$(cat exported/u$n)" = $n ]; done"#,
     );
@@ -124,7 +124,7 @@ fn shared_storage_is_backed_up_and_refills_staging_while_another_volume_is_broke
             --mount source=media,target=/www/media,volume-opt=type=none,volume-opt=o=bind,volume-opt=device=/$PWD/share
         create db --mount source=rows,target=/www/media --label 'swarmlet.backup.rows=dump:cat /www/media/rows'
         create staging --mount source=copy,target=/www/media
-        inside db 'echo row >rows'; schedule; s cluster backups run; [ -n "$(base media)" ]
+        inside db 'echo row >rows'; schedule; s cluster backups run; s cluster backups run; says ' base .* media$' s cluster backups ls
         [ "$(s volume export rows)" = row ]; refused 'dump of a database' s volume restore rows --path rows
         refused 'use --live' s volume backup media file; s volume backup --live media file
         rm -r share/images share/same.png; echo new >share/new

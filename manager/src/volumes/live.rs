@@ -16,7 +16,7 @@ use super::differences::{Base, listing_header};
 use super::driver::short;
 use super::node::{NOTHING, NodeLink, any_copy, recorded};
 use super::opened::send;
-use super::{Result, VolumeBackup, VolumeDone, Volumes, blocking, failed, size};
+use super::{Result, VolumeBackup, VolumeDone, Volumes, blocking, failed, file_count, size};
 
 /// A node that is ready to send a volume.
 struct Surveyed {
@@ -84,7 +84,7 @@ impl Volumes {
             .map(|base| format!(", as changes since {}", time_name(base.set)))
             .unwrap_or_default();
         let restless = live.restless.map(|files| {
-            format!("these files kept changing, so their copies may be incomplete: {files}")
+            format!("these paths kept changing or were moved, so their copies may be incomplete or missing: {files}")
         });
         let databases = live.databases.as_ref().map(|files| {
             format!("these database files were copied without a stop, and may not restore: {files}")
@@ -93,8 +93,8 @@ impl Volumes {
             writer,
             done: VolumeDone {
                 summary: format!(
-                    "{} files, {}, no task stopped{since}",
-                    packed.files,
+                    "{}, {}, no task stopped{since}",
+                    file_count(packed.files),
                     size(packed.length())
                 ),
                 warnings: restless.into_iter().chain(databases).collect(),

@@ -186,6 +186,10 @@ fn planned(node: Option<&NodeId>) -> Result<NodeId> {
         .ok_or_else(|| failed("the operation has no node"))
 }
 
+fn file_count(files: u64) -> String {
+    format!("{files} file{}", if files == 1 { "" } else { "s" })
+}
+
 fn seconds(duration: Duration) -> String {
     format!("{:.1} s", duration.as_secs_f64())
 }

@@ -11,7 +11,7 @@ use swarmlet_proto::v1::volume_request::Kind;
 use super::driver::new_operation;
 use super::node::recorded;
 use super::opened::{Opened, send};
-use super::{Result, VolumeDone, VolumeError, Volumes, blocking, failed, size};
+use super::{Result, VolumeDone, VolumeError, Volumes, blocking, failed, file_count, size};
 
 impl Volumes {
     /// Without a path in the request, it writes all files of the backup over those of the volume.
@@ -73,10 +73,9 @@ impl Volumes {
         if let Some(linked) = restored.linked {
             return Err(VolumeError::Linked(linked));
         }
-        let (files, bytes) = (restored.files, size(restored.bytes));
-        let noun = if files == 1 { "file" } else { "files" };
+        let (files, bytes) = (file_count(restored.files), size(restored.bytes));
         Ok(VolumeDone::new(
-            format!("Restored {what} from {origin}: {files} {noun}, {bytes}.{remark}"),
+            format!("Restored {what} from {origin}: {files}, {bytes}.{remark}"),
             Vec::new(),
         ))
     }

@@ -24,6 +24,7 @@ pub(super) struct LiveBackup {
     volume: OpenVolume,
     /// After the survey, that of the base. After a new base, its own.
     listing: Option<Listing>,
+    survey: LiveReport,
     stall: Duration,
 }
 
@@ -51,6 +52,7 @@ impl Volumes {
             let reply = reply(&report, listing.as_ref().map_or(0, Listing::weight));
             Ok((
                 LiveBackup {
+                    survey: report,
                     volume,
                     listing,
                     stall,
@@ -79,7 +81,7 @@ impl Volumes {
                     .take()
                     .filter(|_| copy == LiveCopy::Difference),
             );
-            let report = if copy == LiveCopy::Base {
+            let mut report = if copy == LiveCopy::Base {
                 let (report, listing) =
                     pass.pack_base(&path, &mut body).map_err(io::Error::other)?;
                 backup.listing = Some(listing);
@@ -88,6 +90,8 @@ impl Volumes {
                 pass.pack(&path, since.as_ref(), &mut body)
                     .map_err(io::Error::other)?
             };
+            pass.name_moved(&path, &backup.survey, &mut report)
+                .map_err(io::Error::other)?;
             backup.volume.check_same()?;
             body.finish().map(|_| (backup, report))
         })

@@ -5,17 +5,19 @@
 //! | a file has just changed | the pass waits until it rests |
 //! | a file changes while it is read | a second entry follows, which replaces the first one, as usual for tar |
 //! | a file never rests | it is stored as it was read, and named |
+//! | a directory moves to a place that the pass has left | it is missing, and [named](LivePass::name_moved) |
 //! | the times of a file prove nothing: see [`Listing`] | a difference compares its checksum |
 //! | another client of a network file system has changed a file | the pass asks the server, and ignores cached attributes |
 //! | such a client has removed an open file | the name is looked up again |
 
+use std::collections::HashSet;
 use std::fs::{File, Metadata};
 use std::io::{self, Write};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use rustix::fs::{AtFlags, StatxFlags, statx};
 use rustix::io::Errno;
@@ -60,7 +62,11 @@ pub struct LiveReport {
     pub restless: SomePaths,
     /// Files of databases. A survey finds only those that have a known name.
     pub databases: SomePaths,
+    directories: HashSet<DirectoryId>,
 }
+
+/// An inode and its birth time, which a rename keeps.
+type DirectoryId = (u64, Option<SystemTime>);
 
 /// The first few of any number of paths.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -86,6 +92,8 @@ pub(super) struct Watch {
     pass: LivePass,
     top: File,
     wait_left: Duration,
+    /// The directories to name.
+    missed: HashSet<DirectoryId>,
     report: LiveReport,
 }
 
@@ -132,6 +140,29 @@ impl LivePass {
         self.run(directory, Purpose::Base, None, output)
     }
 
+    /// Adds to the restless paths of a copy the directories that it lacks, although they existed before it and still do.
+    pub fn name_moved(
+        &self,
+        directory: &Path,
+        survey: &LiveReport,
+        copy: &mut LiveReport,
+    ) -> Result<(), Error> {
+        let mut watch = self.watch(directory, Purpose::Survey)?;
+        watch.missed = &survey.directories - &copy.directories;
+        if !watch.missed.is_empty() {
+            watch.report.restless = copy.restless.clone();
+            walk(
+                directory,
+                Source::Live,
+                None,
+                &mut io::sink(),
+                Some(&mut watch),
+            )?;
+            copy.restless = watch.report.restless;
+        }
+        Ok(())
+    }
+
     fn run(
         &self,
         directory: &Path,
@@ -139,16 +170,22 @@ impl LivePass {
         since: Option<&Listing>,
         output: &mut dyn Write,
     ) -> Result<(LiveReport, Listing), Error> {
-        let mut watch = Watch {
-            purpose,
-            pass: self.clone(),
-            top: File::open(directory).map_err(failed("open", b""))?,
-            wait_left: self.rest * WAITS_PER_PASS,
-            report: LiveReport::default(),
-        };
-        current_metadata(&watch.top).map_err(failed("read", b""))?;
+        let mut watch = self.watch(directory, purpose)?;
         let packed = walk(directory, Source::Live, since, output, Some(&mut watch))?;
         Ok((watch.report, packed.listing))
+    }
+
+    fn watch(&self, directory: &Path, purpose: Purpose) -> Result<Watch, Error> {
+        let top = File::open(directory).map_err(failed("open", b""))?;
+        current_metadata(&top).map_err(failed("read", b""))?;
+        Ok(Watch {
+            purpose,
+            pass: self.clone(),
+            top,
+            wait_left: self.rest * WAITS_PER_PASS,
+            missed: HashSet::new(),
+            report: LiveReport::default(),
+        })
     }
 }
 
@@ -163,6 +200,14 @@ impl SomePaths {
 }
 
 impl Watch {
+    pub(super) fn enter(&mut self, path: &[u8], directory: &Metadata) {
+        let id = (directory.ino(), directory.created().ok());
+        self.report.directories.insert(id);
+        if self.missed.contains(&id) {
+            self.report.restless.add(path);
+        }
+    }
+
     pub(super) fn advance(&self) {
         self.pass.progress.fetch_add(1, Ordering::Relaxed);
     }
@@ -185,7 +230,7 @@ impl Watch {
             let age = if wait == 0 { age } else { Duration::ZERO };
             let pause = self.pass.rest.saturating_sub(age).min(self.wait_left);
             if pause.is_zero() {
-                return Ok(wait == 0);
+                return Ok(age >= self.pass.rest);
             }
             self.wait_left -= pause;
             std::thread::sleep(pause);

@@ -144,6 +144,9 @@ impl Packer<'_> {
             return Err(failed("read", &self.path)(cause));
         }
         let entry = self.entry(Kind::Directory, metadata, Handle::Open(directory.as_fd()))?;
+        if let Some(watch) = &mut self.watch {
+            watch.enter(&self.path, metadata);
+        }
         self.parents.push(Some(entry));
         if !self.settled.is_unchanged(earlier, Stamp::of(metadata)) {
             self.write_parents()?;

@@ -127,6 +127,25 @@ fn a_file_that_never_rests_is_stored_and_named() {
 }
 
 #[test]
+fn a_directory_that_moves_behind_the_pass_is_named() {
+    let from = directory();
+    let from = from.path();
+    shell(
+        from,
+        "mkdir -p a z/album z/removed; head -c 600000 /dev/urandom >m",
+    );
+    let survey = pass().survey(from, None).unwrap();
+    let mut stream = Disturbed(Vec::new(), 0, |write| {
+        if write == 0 {
+            shell(from, "mkdir a/new; mv z/album a; rmdir z/removed");
+        }
+    });
+    let mut report = pass().pack(from, None, &mut stream).unwrap();
+    pass().name_moved(from, &survey, &mut report).unwrap();
+    assert_eq!(report.restless.first, [Path::new("a/album")]);
+}
+
+#[test]
 fn a_database_is_named_until_it_is_gone() {
     let from = directory();
     let from = from.path();
