@@ -4,7 +4,9 @@ use std::collections::BTreeSet;
 
 use super::Change;
 use crate::changed::Changed;
-use crate::model::{NAMESPACE_LABEL, RestoredVolume, Service, ServiceSpec, Task, TaskState};
+use crate::model::{
+    NAMESPACE_LABEL, RestoredVolume, Service, ServiceSpec, Task, TaskState, Timestamp,
+};
 use crate::rules;
 use crate::state::State;
 
@@ -35,7 +37,22 @@ pub(super) fn note(state: &mut State, change: Change, name: &String) -> Vec<Chan
         service.version = change.index;
         changed.push(Changed::Service(id));
     }
+    changed.extend(forget_failures(state, change, name));
     changed
+}
+
+/// Failures with the replaced data neither delay the waiting tasks, nor fail the command that waits for them.
+fn forget_failures(state: &mut State, change: Change, name: &String) -> Vec<Changed> {
+    let waiting = state.tasks().filter(|task| {
+        task.is_live() && task.restart.failures > 0 && task.volumes().contains(name)
+    });
+    let ids = Vec::from_iter(waiting.map(|task| task.id.clone()));
+    let forget = |task: &mut Task| {
+        (task.restart.failures, task.restart.not_before) = (0, Timestamp::default())
+    };
+    ids.iter()
+        .flat_map(|id| super::task::edit(state, change, id, forget).unwrap_or_default())
+        .collect()
 }
 
 /// Whether the current version has not worked with the replaced data. An update also completes if its tasks crash late.

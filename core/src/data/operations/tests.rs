@@ -168,6 +168,21 @@ fn tasks_start_again_without_the_driver() {
 }
 
 #[test]
+fn failures_with_the_replaced_data_do_not_count_after_a_restore() {
+    let mut world = world(|_| {});
+    world.report(&world.members()[0].id, TaskState::Failed);
+    settle(&mut world);
+    let plan = plan_restore(&world.state, "data", None).unwrap();
+    let operation = begin(&mut world, plan);
+    assert!(take(&mut world, &operation, Action::Hold));
+    settle(&mut world);
+    assert!(take(&mut world, &operation, Action::Install));
+    assert_eq!(world.members()[0].restart.failures, 1);
+    assert!(take(&mut world, &operation, Action::Succeed));
+    assert_eq!(world.members()[0].restart.failures, 0);
+}
+
+#[test]
 fn only_an_owner_is_awaited_during_an_installation() {
     for (target, expected) in [(2, Phase::Failed), (1, Phase::Installing)] {
         let mut world = world(|db| db.task.containers[0].mounts.truncate(1));
