@@ -13,7 +13,7 @@ pub(super) struct Spool {
     first: File,
     /// The differences of the later passes.
     later: Vec<File>,
-    listing: Listing,
+    pub(super) listing: Listing,
 }
 
 /// A file that leaves some space to the tasks.

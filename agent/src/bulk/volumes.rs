@@ -311,8 +311,12 @@ impl Volumes {
             body.finish().map(|_| packed)
         });
         let packed = packed.await?;
+        let reply = described(&packed.listing);
         self.sent.insert(request.volume.clone(), packed.listing);
-        Ok(counted(packed.totals))
+        Ok(VolumeReply {
+            bytes: packed.totals.bytes,
+            ..reply
+        })
     }
 
     async fn spool(&mut self, request: &VolumeRequest, source: Source) -> io::Result<VolumeReply> {
@@ -322,10 +326,11 @@ impl Volumes {
         }
         let earlier = self.copy.take();
         self.copy = blocking(move || Spool::pass(&directory, source, earlier)).await?;
-        Ok(VolumeReply {
-            exists: self.copy.is_some(),
-            ..VolumeReply::default()
-        })
+        Ok(self
+            .copy
+            .as_ref()
+            .map(|copy| described(&copy.listing))
+            .unwrap_or_default())
     }
 
     async fn unspool(&mut self, link: &mut Link) -> io::Result<u64> {
@@ -495,6 +500,16 @@ fn counted(totals: Totals) -> VolumeReply {
         exists: true,
         files: totals.files,
         bytes: totals.bytes,
+        ..VolumeReply::default()
+    }
+}
+
+/// All files that a copy has after its last pass.
+fn described(listing: &Listing) -> VolumeReply {
+    VolumeReply {
+        exists: true,
+        files: listing.files(),
+        length: Some(listing.length()),
         ..VolumeReply::default()
     }
 }

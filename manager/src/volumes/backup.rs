@@ -246,11 +246,15 @@ impl Volumes {
         }
         let services = driven.run(driven.hold()).await?;
         let spool = recorded(state, name, Kind::Spool(NOTHING));
-        let is_spooled = has_room && driven.run(node.ask(spool)).await?.exists;
+        let mut copy = if has_room {
+            driven.run(node.ask(spool)).await?
+        } else {
+            v1::VolumeReply::default()
+        };
         // If this step is accepted, no task ran while the files were read.
         let release = driven.take(Action::Succeed, Phase::Succeeded);
         let (writer, held);
-        if is_spooled {
+        if copy.exists {
             driven.run(release).await?;
             held = driven.held_for();
             self.note(format!(
@@ -270,18 +274,23 @@ impl Volumes {
             writer = driven
                 .run(seal(&mut node, header, key.clone(), output))
                 .await?;
+            copy = driven.run(node.reply()).await?;
             driven.run(release).await?;
             held = driven.held_for();
         }
-        let (files, held) = (found.files, seconds(held));
+        // A program that stops may remove large files, such as a write-ahead log.
+        let (files, bytes) = copy
+            .length
+            .map_or((found.files, found.bytes), |length| (copy.files, length));
         let summary = format!(
-            "{files} files, {}, tasks stopped for {held}",
-            size(found.bytes)
+            "{files} files, {}, tasks stopped for {}",
+            size(bytes),
+            seconds(held)
         );
         Ok(Copied {
             writer,
             done: VolumeDone::new(summary, services),
-            restored_bytes: found.length.filter(|_| is_upgraded),
+            restored_bytes: copy.length.filter(|_| is_upgraded),
             database_files: None,
         })
     }

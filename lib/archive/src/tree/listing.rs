@@ -54,6 +54,16 @@ pub(super) struct Notes {
 }
 
 impl Listing {
+    /// The number of its entries other than directories.
+    pub fn files(&self) -> u64 {
+        self.top.sum(|_| 1)
+    }
+
+    /// The sum of their lengths. A file with several names counts once.
+    pub fn length(&self) -> u64 {
+        self.top.sum(Seen::length)
+    }
+
     /// About the bytes that its files take in a stream.
     pub fn weight(&self) -> u64 {
         self.top.weight()
@@ -75,16 +85,25 @@ impl Seen {
     }
 
     pub(super) fn weight(&self) -> u64 {
-        if self.notes.is_directory {
-            self.children
-                .iter()
-                .map(Self::weight)
-                .fold(0, u64::saturating_add)
-        } else if self.notes.is_link {
-            BLOCK as u64
+        self.sum(|file| file.length().saturating_add(BLOCK as u64))
+    }
+
+    fn length(&self) -> u64 {
+        if self.notes.is_link {
+            0
         } else {
-            self.stamp.size.saturating_add(BLOCK as u64)
+            self.stamp.size
         }
+    }
+
+    fn sum(&self, of_file: fn(&Self) -> u64) -> u64 {
+        if !self.notes.is_directory {
+            return of_file(self);
+        }
+        self.children
+            .iter()
+            .map(|child| child.sum(of_file))
+            .fold(0, u64::saturating_add)
     }
 
     pub(super) fn child(&self, name: &[u8]) -> Option<&Self> {

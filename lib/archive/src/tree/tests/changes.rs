@@ -54,6 +54,10 @@ fn a_second_pass_sends_only_changes() {
     let second = copy(from, Source::Stopped, Some(&first.listing), to);
     assert_same(from, to);
     assert_eq!(
+        (second.listing.files(), second.listing.length()),
+        (6, 100_016)
+    );
+    assert_eq!(
         second.totals,
         Totals {
             files: 5,
