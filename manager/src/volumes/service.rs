@@ -8,7 +8,7 @@ use swarmlet_core::backup_schedule::{planned, usual_place};
 use swarmlet_core::backup_sets::{self, Item};
 use swarmlet_core::command::Command;
 use swarmlet_core::model::{BackupMethod, Dump, Location};
-use swarmlet_core::operations::live::is_mounted;
+use swarmlet_core::operations::live::{check_same_kind, is_mounted};
 use swarmlet_core::operations::members::{backup_name, backup_record};
 use swarmlet_proto::bulk::{self, Answer, Link};
 use swarmlet_proto::v1;
@@ -181,6 +181,9 @@ async fn restore(volumes: Volumes, mut link: Link) -> Result<v1::VolumeDone> {
         Some(text) => text.parse::<Key>().map_err(failed)?,
         None => (volumes.key)(&volumes.raft.state())?,
     };
+    if let Some(from) = &asked.from {
+        check_same_kind(&*volumes.current().await, &asked.name, from)?;
+    }
     volumes.client_input.replace(Some(link.input));
     let given = match asked.location.as_deref() {
         None => {

@@ -3,8 +3,8 @@
 //! A volume with a driver or options has its files on a node only while a container there uses it.
 
 use super::plan::{Plan, Refused, check_certain, idle_reason, owner, refuse};
-use crate::backup_schedule::mounts_of;
-use crate::model::{Database, Node, OperationKind, TaskState};
+use crate::backup_schedule::{marked, mounts_of};
+use crate::model::{BackupMethod, Database, Node, OperationKind, TaskState};
 use crate::rules::{LIVE_BACKUPS, is_in_force};
 use crate::state::State;
 
@@ -24,6 +24,34 @@ pub fn is_mounted(state: &State, name: &str) -> bool {
 #[must_use]
 pub fn database_in(state: &State, name: &str) -> Option<Database> {
     mounts_of(state, name).find_map(|(service, mount)| service.spec.database_in(&mount.source))
+}
+
+/// Refuses to restore a volume from another one that is known to have a different kind of data.
+///
+/// # Errors
+/// One of the two names is probably a mistake.
+pub fn check_same_kind(state: &State, name: &str, from: &str) -> Result<(), Refused> {
+    let marks = marked(state);
+    let content = |name: &str| match database_in(state, name) {
+        Some(database) => Some((
+            Some(database.pair()),
+            format!("the data of {}", database.name),
+        )),
+        None => {
+            (marks.get(name) == Some(&BackupMethod::Live)).then(|| (None, "plain files".to_owned()))
+        }
+    };
+    let Some(((own, own_text), (other, other_text))) = content(name).zip(content(from)) else {
+        return Ok(());
+    };
+    // A database without a built-in dump may read that of a relative.
+    let has_other_pair = own
+        .flatten()
+        .zip(other.flatten())
+        .is_some_and(|(own, other)| own != other);
+    refuse((own.is_some() != other.is_some() || has_other_pair).then(|| {
+        format!("volume {name} has {own_text}, but volume {from} has {other_text}: check both names with `swarmlet volume ls`")
+    }))
 }
 
 /// Whether a task that mounts a volume runs on a node.

@@ -1,4 +1,4 @@
-use super::live::{is_mounted, plan_live_backup, plan_path_restore};
+use super::live::{check_same_kind, is_mounted, plan_live_backup, plan_path_restore};
 use super::tests::{settle, world};
 use super::{plan_backup, running_user};
 use crate::backup_schedule::{self, Settings, planned, recorded_backup};
@@ -100,4 +100,24 @@ fn the_schedule_has_the_last_backup_of_a_shared_volume() {
         recorded_backup(&world.state, "data").unwrap().at.0
     };
     assert_eq!([5, 7, 6].map(|at| note(&mut world, at)), [5, 7, 7]);
+}
+
+#[test]
+fn uploads_and_a_database_do_not_replace_each_other() {
+    let world = world(|spec| {
+        mark(spec);
+        spec.task.containers[0].env = vec!["PGDATA=/wal".to_owned()];
+    });
+    for (name, from, is_accepted) in [
+        ("data", "wal", false),
+        ("wal", "data", false),
+        ("wal", "wal", true),
+        ("new", "wal", true),
+    ] {
+        assert_eq!(
+            check_same_kind(&world.state, name, from).is_ok(),
+            is_accepted,
+            "{name} from {from}"
+        );
+    }
 }
