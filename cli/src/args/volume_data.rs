@@ -237,6 +237,6 @@ fn inner_path(path: PathBuf) -> Result<PathBuf, &'static str> {
         .components()
         .all(|name| matches!(name, Component::Normal(_) | Component::CurDir));
     is_inside.then_some(path).ok_or(
-        "expected a path from the top of the volume, without \"..\", such as images/logo.png",
+        "expected a path from the top of the volume, without a leading / or \"..\", such as images/logo.png",
     )
 }

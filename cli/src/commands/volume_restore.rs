@@ -50,6 +50,12 @@ pub(super) async fn verify(args: &VolumeVerifyArgs, client: &Client) -> Result<v
 }
 
 pub(super) async fn export(args: &VolumeExportArgs, client: &Client) -> Result<v1::VolumeDone> {
+    if let Some(Location::Path(path)) = &args.saved.location {
+        ensure!(
+            path == "-" || std::path::Path::new(path).exists(),
+            "there is no backup {path} on this computer: to choose a backup set, pass --set; to write to a file, add >FILE"
+        );
+    }
     ensure!(
         !io::stdout().is_terminal(),
         "standard output is a terminal: add >FILE, or pipe the output into a command"

@@ -105,7 +105,7 @@ fn no_request_fails_during_three_backups_and_the_restore_of_a_file() {
     on(
         host,
         r#"rm $(newest)/../$(base media)/volumes/media.backup; says 'incomplete.*missing' s cluster backups ls
-        s doctor | grep 'has lost the full backup'; refused 'only the changes since' s volume export media --set $(newest)
+        s doctor | grep 'has lost the full backup'; refused 'only the changes since' s volume restore media --yes
         inside web 'printf "SQLite format 3\0...." >notes.db'; says '"notes.db"' s cluster backups run; [ -z "$(base media)" ]
         s doctor | grep 'has database files'; refused 'is a database' s volume restore media --path notes.db --yes"#,
     );

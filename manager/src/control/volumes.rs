@@ -16,7 +16,13 @@ use tonic::Status;
 /// No node has data of a volume with this name.
 pub(super) fn named<'a>(state: &'a State, name: &str) -> Result<&'a Volume, Status> {
     let volume = state.volume(name);
-    volume.ok_or_else(|| Status::not_found(format!("no such volume: {name}")))
+    volume.ok_or_else(|| {
+        Status::not_found(if state.copies_of(name).any(|(_, copy)| copy.is_shared) {
+            format!("volume {name} is on shared storage, which belongs to no node: see `swarmlet volume ls --copies`")
+        } else {
+            format!("no such volume: {name}")
+        })
+    })
 }
 
 /// A volume for clients, without a backup that the destination has lost.

@@ -95,7 +95,8 @@ pub(super) fn open(mut input: impl Read + Send + 'static, key: &Key) -> Result<O
     if !is_tar && !start.starts_with(b"age-encryption.org/") {
         return Err(failed(
             "this is neither a swarmlet backup nor a tar archive. Unpack a compressed archive first, as in \
-             `gunzip -c FILE | swarmlet volume restore VOLUME -`",
+             `gunzip -c FILE | swarmlet volume restore VOLUME -`. To load a plain dump, pipe it into the database's \
+             client with `swarmlet exec`; to restore the backup of another volume, use --from",
         ));
     }
     let whole = Cursor::new(start).chain(input);

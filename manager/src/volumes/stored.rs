@@ -154,8 +154,11 @@ impl Volumes {
             (Some(set), _) => named(&history, set, prefix)?,
             (None, [only]) => *only,
             (None, several) => {
-                // A rehearsal loses nothing, and is about the data in use.
-                let present = history.of_present_data().filter(|_| asked.is_rehearsal);
+                // These replace no volume, and are about the data in use.
+                let is_retrieval = asked.is_export || asked.path.is_some();
+                let present = history.of_present_data().filter(|saved| {
+                    asked.is_rehearsal || (is_retrieval && history.larger_than(saved).is_none())
+                });
                 present.ok_or_else(|| undecided(&history, several, asked))?
             }
         };
@@ -213,12 +216,12 @@ fn check_stored(
     asked: &v1::RestoreVolumeRequest,
 ) -> Result<()> {
     let has_any = sets.iter().any(|set| set.has_volume(name));
-    let is_meant = |set: &BackupSet| {
-        !has_any
-            || asked
-                .set
-                .iter()
-                .any(|given| given.contains(&backup_sets::time_name(set.time)))
+    let newest = sets
+        .iter()
+        .rfind(|set| set.has_volume(name) || set.without_base.contains(name));
+    let is_meant = |set: &BackupSet| match &asked.set {
+        Some(given) => given.contains(&backup_sets::time_name(set.time)),
+        None => newest == Some(set),
     };
     let broken = sets
         .iter()
@@ -226,7 +229,7 @@ fn check_stored(
     if let Some((_, base)) = broken.and_then(|set| set.bases().find(|(of, _)| *of == name)) {
         return Err(failed(format_args!(
             "this backup has only the changes since backup set {}, whose full backup is missing from {prefix} or cut off: \
-             put that back, or choose a complete set from `swarmlet cluster backups ls`",
+             put that back, or pass --set with a complete set from `swarmlet cluster backups ls`",
             backup_sets::time_name(base)
         )));
     }

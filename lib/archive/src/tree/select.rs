@@ -34,7 +34,8 @@ pub struct Selector<'a> {
 pub enum PathError {
     /// The stream has no such entry.
     #[error(
-        "the backup has no {:?}: check the path, which begins at the top of the volume, or choose an older backup with --set",
+        "the backup has no {:?}: check the path, which begins at the top of the volume and has no links or wildcards, or \
+         choose an older backup with --set",
         shown(.0)
     )]
     Missing(Vec<u8>),
@@ -44,7 +45,7 @@ pub enum PathError {
     /// This file or directory is a database.
     #[error(
         "{:?} is a database, which cannot be restored in parts or while it runs: restore the whole volume, or get the files \
-         with `swarmlet volume export`",
+         with `swarmlet volume export VOLUME >FILE`",
         shown(.0)
     )]
     Database(Vec<u8>),
