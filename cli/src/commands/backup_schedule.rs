@@ -208,6 +208,14 @@ async fn wait(client: &Client, wanted: Timestamp) -> Result<()> {
 }
 
 async fn warn_of_backups(client: &Client, shared: &[BackupNote], since: Timestamp) -> Result<()> {
+    let request = v1::InspectBackupsRequest::default();
+    let inspected = call(client.backup_schedules().inspect_backups(request)).await;
+    if inspected.is_ok_and(|answer| answer.is_retention_paused) {
+        eprintln!(
+            "note: old backup sets are kept for now, because a restore is running, or has failed or asked a question in the \
+             last 10 minutes"
+        );
+    }
     let mut volumes = client.volumes(None).await?;
     // The members of a service with a primary share one backup.
     volumes.dedup_by(|one, other| one.last_backup == other.last_backup);

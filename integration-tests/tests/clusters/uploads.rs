@@ -75,7 +75,7 @@ fn no_request_fails_during_three_backups_and_the_restore_of_a_file() {
         refused 'older backup with --set' s volume restore media --path images/old
         s volume restore media --path images/old --set $earlier
         [ "$(request 127.0.0.1/media/images/logo.png 127.0.0.1/media/images/old | xargs)" = 'logo old' ]
-        inside web 'rm images/old'; s cluster backups run
+        inside web 'rm images/old'; says 'old backup sets are kept for now' s cluster backups run
         touch enough; wait; [ ! -e failed ]; [ "$(tail -n 1 stored)" -gt $last ]; [ "$(s service ps -q web)" = "$tasks" ]
         [ "$(stat -c %s $(newest)/volumes/media.backup)" -lt 50000 ]; says 'media (needs ' s cluster backups ls
         rm -rf exported; mkdir exported; s volume export media | tar -x -C exported; [ ! -e exported/images/old ]

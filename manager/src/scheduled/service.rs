@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use swarmlet_aws::store::{Store, StoreError};
 use swarmlet_core::backup_schedule::{self, Observation, Settings};
-use swarmlet_core::backup_sets::{BackupSet, Item, time_name};
+use swarmlet_core::backup_sets::{BackupSet, Item, is_being_read, time_name};
 use swarmlet_core::model::{BackupSchedule, Location, Timestamp};
 use swarmlet_core::schema::{self, Asked, FEATURES};
 use swarmlet_core::state::State;
@@ -238,6 +238,7 @@ impl ScheduleService {
             marked: backup_schedule::planned(&state).into_keys().collect(),
             unmarked,
             created_directory: false,
+            is_retention_paused: is_being_read(&state, self.0.now()),
         })
     }
 }

@@ -5317,6 +5317,9 @@ pub struct BackupScheduleResponse {
     /// How to mark those. Version 0.3 sends none.
     #[prost(string, tag = "5")]
     pub advice: ::prost::alloc::string::String,
+    /// Whether old sets stay for now, because a restore may need them.
+    #[prost(bool, tag = "630")]
+    pub is_retention_paused: bool,
     /// Whether ConfigureBackups has created the directory of the destination.
     #[prost(bool, tag = "660")]
     pub created_directory: bool,
