@@ -87,6 +87,10 @@ pub(crate) fn remedy(state: &State, name: &str, other: Option<&str>) -> String {
         None => backup_advice(state, name),
     };
     let node = state.volume(name).and_then(|it| state.node(&it.node));
+    if node.is_some_and(|node| !node.is_ready() && node.rebooting_since().is_some()) {
+        return "wait until that host has rebooted; if it does not return, see `swarmlet doctor`"
+            .to_owned();
+    }
     if let Some(node) = node.filter(|it| !it.is_ready() && it.host_answers()) {
         // All other commands are refused while a task may write there.
         let id = &node.id;
