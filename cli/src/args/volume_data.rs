@@ -23,7 +23,7 @@ pub(crate) enum VolumeDataCommand {
     /// Nothing changes until all data is on the node and verified. The volume does not have to exist, and its host may
     /// be lost. A dump is loaded into an empty volume while clients cannot reach the service, and the previous data is
     /// kept. With --path, only one file or folder is restored.
-    Restore(VolumeRestoreArgs),
+    Restore(Box<VolumeRestoreArgs>),
     /// Write the content of a backup to standard output
     ///
     /// The output is the plain dump, or a tar archive of the files. It is not encrypted, and is complete only if the
