@@ -40,6 +40,7 @@
 //! | the task ports are closed for UDP | datagrams for other hosts are lost. The relay carries only those of private endpoints, and no probe notices it. With several nodes, publishing the first UDP port prints a warning. |
 //! | another program has the port | the node reports it, but its health page stays at 200 |
 
+mod buffers;
 mod flows;
 mod forwarder;
 pub(crate) mod socket;

@@ -19,6 +19,7 @@ use rustix::event::{
 
 use super::{
     FlowLabel, HandedFlows,
+    buffers::LargeBuffers,
     flows::{FlowId, Flows},
     socket::{self, Ends},
 };
@@ -37,6 +38,9 @@ const BUFFER: usize = 1 << 16;
 
 /// Sockets in one round, and datagrams of one socket, so that no socket and no command waits for long.
 const BATCH: usize = 64;
+
+/// So many answers that wait at once are a burst. A small buffer has room for about 90 of full size.
+const BURST: usize = 8;
 
 /// Each flow takes one of the machine's 28,000 ephemeral ports. Two balancers must leave some for other programs.
 const MAX_FLOWS: usize = 8192;
@@ -61,6 +65,7 @@ pub(super) struct Forwarder {
     bell: Arc<OwnedFd>,
     published: HashMap<u32, Arc<Listening>>,
     flows: Flows<(u32, Ends), Flow>,
+    large_buffers: LargeBuffers,
     swept_at: Instant,
     /// Set while the published sockets are left to a successor.
     resume_at: Option<Instant>,
@@ -76,7 +81,7 @@ struct Client {
 
 struct Flow {
     client: Client,
-    socket: UdpSocket,
+    socket: Arc<UdpSocket>,
     /// Where the socket sends to. `None` until the relay of a new process has a tunnel to a private endpoint.
     target: Option<SocketAddr>,
     /// Another socket of the task, and the socket that stands for it towards the client.
@@ -100,6 +105,7 @@ impl Forwarder {
             bell,
             published: HashMap::new(),
             flows: Flows::new(),
+            large_buffers: LargeBuffers::default(),
             swept_at: Instant::now(),
             resume_at: None,
             buffer: vec![0; BUFFER],
@@ -153,7 +159,7 @@ impl Forwarder {
                 ends: flow.client.ends,
                 endpoint: Affinity::to(flow.lease.endpoint(), None).endpoint,
             };
-            Some((label, flow.socket.into()))
+            Some((label, Arc::into_inner(flow.socket)?.into()))
         };
         flows.into_iter().filter_map(label).collect()
     }
@@ -178,11 +184,10 @@ impl Forwarder {
             Client { published, ends },
             self.shared.datagrams_for(lease.endpoint()),
         );
-        self.flows.insert(
-            key,
-            Flow::new(client, socket.into(), target, lease, permit),
-            now,
-        );
+        let flow = Flow::new(client, socket.into(), target, lease, permit);
+        self.large_buffers
+            .grant(&flow.socket, self.shared.budget.limit());
+        self.flows.insert(key, flow, now);
         Some(())
     }
 
@@ -306,6 +311,8 @@ impl Forwarder {
             }
         };
         let mut flow = Flow::new(client, socket, target, lease, permit);
+        self.large_buffers
+            .grant(&flow.socket, self.shared.budget.limit());
         flow.first = (datagram.len() <= MAX_KEPT).then(|| (datagram.to_vec(), refused));
         // A refusal comes later, as an error of the socket.
         let _ = flow.send(datagram);
@@ -328,7 +335,11 @@ impl Forwarder {
         let Some(flow) = self.flows.touch(id, now) else {
             return;
         };
-        for _ in 0..BATCH {
+        for count in 0..BATCH {
+            if count == BURST {
+                self.large_buffers
+                    .grant(&flow.socket, self.shared.budget.limit());
+            }
             match flow.socket.recv_from(buffer) {
                 Ok((length, from)) if Some(from) == flow.target => flow.answer(&buffer[..length]),
                 Ok((length, from)) => {
@@ -418,7 +429,7 @@ impl Flow {
         lease.count_connected();
         Self {
             client,
-            socket,
+            socket: Arc::new(socket),
             target,
             branch: None,
             may_branch: true,

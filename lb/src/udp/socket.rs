@@ -22,7 +22,7 @@ use socket2::{Domain, Socket, Type};
 
 /// Bytes that wait in a published socket during a burst, or while no balancer runs. The kernel lowers it to
 /// `net.core.rmem_max`.
-const RECEIVE_BUFFER: usize = 4 << 20;
+pub(super) const RECEIVE_BUFFER: usize = 4 << 20;
 
 /// The two ends of a flow.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
