@@ -20,12 +20,14 @@
 //! - At most a third of the usable endpoints of a version are avoided, or one of two.
 //! - Without peers that do better, no endpoint is avoided: errors, long polls and uploads that all have count against none.
 //! - One or two sticky clients cannot make an endpoint an outlier, and a slow endpoint keeps its sticky clients.
+//! - A sticky client leaves a failing endpoint only after a request with its hash has failed there.
 //!
 //! # Failures
 //!
 //! | event | effect |
 //! |---|---|
 //! | an endpoint pauses, as for a garbage collection | it gets no requests until its next answer |
+//! | an endpoint is slow because it is cold | its probes become a trickle (`warm_up.rs`) |
 //! | the peers cannot take the load, or begin to fail too | the avoided endpoint returns |
 //! | endpoints leave or are ejected | avoided ones return until the limit holds; slow ones first |
 //! | more endpoints are bad than may be avoided | the others keep their share, so verdicts of the cluster still see them |
@@ -38,13 +40,15 @@ mod evidence;
 mod simulation;
 #[cfg(test)]
 mod tests;
+mod warm_up;
 
 use std::{collections::BTreeMap, time::Duration};
 
 pub(crate) use self::evidence::SHORTEST_SILENCE;
 use self::evidence::{Evidence, Measure, Sample, Totals, Verdict};
+use self::warm_up::WarmUp;
 use crate::{
-    select::{Avoided, EndpointKey, Order, Rotation},
+    select::{Avoided, ClientSet, EndpointKey, Order, Rotation},
     status::OutlierReason,
 };
 
@@ -125,6 +129,9 @@ struct Member {
     /// The position in [`PAUSES`].
     strikes: usize,
     returned_at: Option<Duration>,
+    /// The sticky clients whose latest request has failed, or any request during an avoidance.
+    failed_clients: ClientSet,
+    warm_up: WarmUp,
 }
 
 #[derive(Debug)]
@@ -213,7 +220,8 @@ impl Detector {
         if reply != Reply::Broken {
             member.open = member.open.saturating_sub(1);
         }
-        if member.note_probe(request, reply, now) {
+        let must_move = member.note_client(request, reply);
+        if member.note_probe(request, reply, now) || must_move {
             self.due_at = Some(now);
             return;
         }
@@ -241,7 +249,9 @@ impl Detector {
             keys.filter_map(|key| Some((*key, self.members.get(key)?.avoidance.as_ref()?)))
         };
         let paused = avoidances().filter(|(_, avoidance)| now < avoidance.probe_at);
-        let paused: BTreeMap<_, _> = paused.map(|(key, one)| (key, one.extent(now))).collect();
+        let paused: BTreeMap<_, _> = paused
+            .map(|(key, one)| (key, one.extent(self.members[&key].failed_clients, now)))
+            .collect();
         let deadlines = avoidances().flat_map(|(_, one)| {
             [
                 one.probe_at,
@@ -328,13 +338,20 @@ impl Detector {
         }
     }
 
-    /// Ends the avoidance of endpoints whose peers no longer do clearly better.
+    /// Ends the avoidance of endpoints whose peers no longer do clearly better, and lets slow ones warm up.
     fn review(&mut self, now: Duration) {
         for key in &self.avoided {
             if let Some(member) = self.members.get_mut(key)
                 && let Some(avoidance) = &mut member.avoidance
                 && let Some(group) = self.groups.get(&member.version)
             {
+                if avoidance.is_slow()
+                    && avoidance.probed_at.is_none()
+                    && member.warm_up.takes_turn(avoidance.since, now)
+                {
+                    avoidance.probe_at = now;
+                    self.due_at = Some(now);
+                }
                 let peers = avoidance.verdict.peers(group, &member.totals);
                 let latest = peers.since(avoidance.reviewed);
                 if !avoidance.verdict.can_be_reviewed_by(latest) {
@@ -358,7 +375,8 @@ impl Detector {
                 *usable.entry(member.version).or_default() += 1;
                 let current = member.avoidance.iter().filter(|one| now < one.expires_at());
                 outliers.extend(current.map(|avoidance| {
-                    let is_slow = avoidance.extent(now) == Avoided::ByNewClients;
+                    let is_slow =
+                        avoidance.extent(member.failed_clients, now) == Avoided::ByNewClients;
                     (is_slow, avoidance.since, member.version, key)
                 }));
             }
@@ -394,6 +412,19 @@ impl Member {
         self.evidence = Evidence::default();
     }
 
+    /// Returns whether a sticky client must now leave.
+    fn note_client(&mut self, request: Request, reply: Reply) -> bool {
+        let is_unserved = matches!(reply, Reply::Failed | Reply::Broken | Reply::Abandoned);
+        match request.sticky {
+            Some(client) if is_unserved => self.failed_clients.insert(client),
+            Some(client) if reply == Reply::Good && self.is_judged() => {
+                self.failed_clients.remove(client)
+            }
+            _ => return false,
+        }
+        !self.is_judged()
+    }
+
     /// Judges a reply of an avoided endpoint. Returns whether the rotation must change.
     fn note_probe(&mut self, request: Request, reply: Reply, now: Duration) -> bool {
         let Some(avoidance) = &mut self.avoidance else {
@@ -413,6 +444,7 @@ impl Member {
             return false;
         }
         avoidance.probed_at = None;
+        self.warm_up.note_probe(request.sent_at, reply);
         let has_passed = reply == Reply::Good && now < request.sent_at + measure.probe_limit();
         if has_passed || reply == Reply::Unsent {
             self.strikes = self.strikes.saturating_sub(1);
@@ -424,7 +456,7 @@ impl Member {
             avoidance.probe_at = request.sent_at + pause(self.strikes);
         }
         let needed = if avoidance.is_slow() {
-            SLOW_PROBES
+            SLOW_PROBES * self.warm_up.strictness()
         } else {
             PROBES
         };
@@ -458,9 +490,9 @@ impl Avoidance {
         }
     }
 
-    fn extent(&self, now: Duration) -> Avoided {
+    fn extent(&self, failed_clients: ClientSet, now: Duration) -> Avoided {
         match self.reason() {
-            OutlierReason::Failing => Avoided::ByAll,
+            OutlierReason::Failing => Avoided::ByFailedClients(failed_clients),
             OutlierReason::Silent if now >= self.since + FATAL_SILENCE => Avoided::ByAll,
             _ => Avoided::ByNewClients,
         }

@@ -47,7 +47,27 @@ pub(crate) struct Candidate {
 pub(crate) enum Avoided {
     /// Sticky clients stay.
     ByNewClients,
+    /// New clients, and the sticky ones whose own requests have failed.
+    ByFailedClients(ClientSet),
     ByAll,
+}
+
+/// Sticky clients, by their hashes.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct ClientSet([u64; 4]);
+
+impl ClientSet {
+    pub(crate) fn contains(&self, client: u8) -> bool {
+        self.0[usize::from(client / 64)] & 1 << (client % 64) != 0
+    }
+
+    pub(crate) fn insert(&mut self, client: u8) {
+        self.0[usize::from(client / 64)] |= 1 << (client % 64);
+    }
+
+    pub(crate) fn remove(&mut self, client: u8) {
+        self.0[usize::from(client / 64)] &= !(1 << (client % 64));
+    }
 }
 
 /// How turns are given.
@@ -198,11 +218,11 @@ impl Rotation {
         self.take_turn(|member| member.is_healthy() && keys.binary_search(&member.key).is_ok())
     }
 
-    /// Whether the sticky clients of an endpoint may stay.
-    pub(crate) fn keeps_clients(&self, key: EndpointKey) -> bool {
+    /// Whether a sticky client may stay on its endpoint.
+    pub(crate) fn keeps_client(&self, key: EndpointKey, client: u8) -> bool {
         self.members
             .iter()
-            .any(|member| member.key == key && member.keeps_clients())
+            .any(|member| member.key == key && member.keeps_client(client))
     }
 
     /// Whether fewer than half of the ready endpoints are left. Then the cause
@@ -338,8 +358,13 @@ impl Member {
         self.is_usable() && self.avoided.is_none()
     }
 
-    fn keeps_clients(&self) -> bool {
-        self.is_usable() && self.avoided != Some(Avoided::ByAll)
+    fn keeps_client(&self, client: u8) -> bool {
+        self.is_usable()
+            && match &self.avoided {
+                None | Some(Avoided::ByNewClients) => true,
+                Some(Avoided::ByFailedClients(failed)) => !failed.contains(client),
+                Some(Avoided::ByAll) => false,
+            }
     }
 
     fn in_rotation(&self, panicking: bool) -> bool {

@@ -120,7 +120,7 @@ impl Cluster<'_> {
             let own = |client| EndpointKey(u64::from(client) % self.servers.len() as u64);
             let sticky = call
                 .sticky
-                .filter(|client| rotation.keeps_clients(own(*client)));
+                .filter(|client| rotation.keeps_client(own(*client), *client));
             let request = Request {
                 endpoint: sticky.map(own).or_else(|| rotation.choose(&[])).unwrap(),
                 sent_at: now,

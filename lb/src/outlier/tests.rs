@@ -378,3 +378,63 @@ fn if_all_preferred_servers_are_bad_no_more_is_lost_than_without_the_preference(
         assert!(crossing[0] + crossing[1] < 20, "{fault:?}: {crossing:?}");
     }
 }
+
+#[test]
+fn a_cold_server_warms_up_and_a_slow_one_is_given_up() {
+    // The requests for which it is slow, the seconds, and its requests among the last 600.
+    for (cold, seconds, expected) in [(300, 290.0, 199..202), (usize::MAX, 1_400.0, 0..4)] {
+        let served = std::cell::Cell::new(0);
+        let cluster = Cluster {
+            fault: &|server, _| {
+                if server == 0 && served.replace(served.get() + 1) < cold {
+                    Fault::Slow(30.0)
+                } else {
+                    Fault::None
+                }
+            },
+            ..Cluster::of(3)
+        };
+        let mut calls = Random(1).pages(30.0, seconds);
+        calls.iter_mut().for_each(|call| call.work = 0.01);
+        let last = cluster.play(&calls).count(0, calls.len() - 600);
+        assert!(expected.contains(&last), "{cold}: {last}");
+    }
+}
+
+#[test]
+fn the_trickle_to_a_slow_server_stays_out_of_the_99th_percentile() {
+    for balancers in [1, 3] {
+        let cluster = Cluster {
+            balancers,
+            fault: &|server, _| {
+                if server == 0 {
+                    Fault::Slow(10.0)
+                } else {
+                    Fault::None
+                }
+            },
+            ..Cluster::of(10)
+        };
+        let p99 = cluster.play(&Random(1).pages(600.0, 120.0)).percentile(99);
+        assert!(p99 < 57.0, "{balancers}: {p99}");
+    }
+}
+
+#[test]
+fn sticky_clients_with_a_broken_page_move_no_other_client() {
+    let mut calls = Random(1).pages(30.0, 60.0);
+    for (client, call) in (0..20)
+        .chain([0, 2, 4, 6, 8].repeat(4))
+        .cycle()
+        .zip(&mut calls)
+    {
+        (call.sticky, call.fails) = (Some(client), client < 10 && client % 2 == 0);
+    }
+    let outcome = Cluster::of(2).play(&calls);
+    let moved = calls
+        .iter()
+        .zip(outcome.chosen)
+        .filter(|(call, server)| call.sticky.unwrap() as usize % 2 != *server);
+    let fails = Vec::from_iter(moved.map(|(call, _)| call.fails));
+    assert!(!fails.is_empty() && !fails.contains(&false));
+}

@@ -48,7 +48,7 @@ impl Affinity {
 }
 
 impl Port {
-    /// The client's endpoint, if it serves and does not fail.
+    /// The client's endpoint, if it serves and does not fail this client.
     pub(crate) fn choose_by(self: &Arc<Self>, affinity: Affinity) -> Option<Lease> {
         let mut choice = self.lock();
         choice.refresh_outliers();
@@ -56,7 +56,7 @@ impl Port {
         let tracked = all.find(|one| one.endpoint.alias == affinity.endpoint)?;
         let key = tracked.endpoint.key;
         let has_share = choice.groups.iter().all(|groups| groups.has_share(key));
-        let stays = has_share && choice.rotation.keeps_clients(key);
+        let stays = has_share && choice.rotation.keeps_client(key, affinity.visitor.cohort);
         stays.then(|| Lease::new(self, &choice, key, Some(affinity.visitor.cohort)))?
     }
 }

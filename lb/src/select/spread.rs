@@ -51,13 +51,15 @@ impl Rotation {
         tried: &[EndpointKey],
         source: u64,
     ) -> Option<EndpointKey> {
-        let eligible = self.eligible(tried, Member::keeps_clients).into_iter();
+        let eligible = self
+            .eligible(tried, |member| member.keeps_client(source as u8))
+            .into_iter();
         let scored = eligible.map(|member| (score(source, member), member.key));
         let best = scored.max_by(|(one, _), (other, _)| one.total_cmp(other));
         best.map(|(_, key)| key)
     }
 
-    fn eligible(&self, tried: &[EndpointKey], is_fit: fn(&Member) -> bool) -> Vec<&Member> {
+    fn eligible(&self, tried: &[EndpointKey], is_fit: impl Fn(&Member) -> bool) -> Vec<&Member> {
         let among = |in_question: &dyn Fn(&Member) -> bool| -> Vec<&Member> {
             self.members
                 .iter()

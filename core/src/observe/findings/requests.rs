@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::FindingLevel::Warning;
 use super::{FAILING, Finding};
 use crate::condition;
-use crate::model::Service;
+use crate::model::{OutlierReason, Service};
 use crate::state::State;
 
 /// A program may answer with errors while it warms up.
@@ -37,6 +37,8 @@ pub(super) fn avoided(state: &State, service: &Service) -> Vec<Finding> {
             // A forced update would continue with the rejected version.
             let cure = if service.is_held() {
                 "correct the paused update, or roll it back".to_owned()
+            } else if avoided.reason == OutlierReason::Slow {
+                format!("a new task may need some minutes; if it stays slow, run `swarmlet service update --force {name}`")
             } else {
                 format!("to replace the tasks, run `swarmlet service update --force {name}`")
             };
