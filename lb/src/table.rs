@@ -8,7 +8,7 @@ mod split;
 mod tls;
 
 use std::{
-    collections::HashSet,
+    collections::{BTreeMap, HashSet},
     fmt,
     net::{IpAddr, SocketAddr},
 };
@@ -48,6 +48,9 @@ pub struct Table {
     /// clients that offer the protocol `acme-tls/1`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub challenges: Vec<Certificate>,
+    /// The key authorizations of HTTP-01 challenges (RFC 8555), by host name. Every port that reads HTTP answers them.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub http_challenges: BTreeMap<String, String>,
     /// Ports that redirect from HTTP to HTTPS.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub redirects: Vec<Redirect>,

@@ -47,7 +47,10 @@ pub(super) fn put(
         // The record's own version would not do: it also grows with changes that make no new routing table, so no
         // balancer would acknowledge it.
         let before = known.and_then(|known| known.order.as_ref());
-        let same = before.filter(|before| before.challenge == order.challenge);
+        let same = before.filter(|before| {
+            before.challenge == order.challenge
+                && before.key_authorization == order.key_authorization
+        });
         order.shown = same.map_or(change.index, |before| before.shown);
     }
     Ok(store(state, change, new).into_iter().collect())

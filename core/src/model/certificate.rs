@@ -55,6 +55,8 @@ pub struct Certificate {
     pub order: Option<AcmeOrder>,
     /// What has failed since the last certificate was issued.
     pub failure: Option<AcmeFailure>,
+    /// Whether the next order tries HTTP-01 first, because TLS-ALPN-01 was the last challenge to fail.
+    pub prefers_http: bool,
 }
 
 /// A certificate from an authority.
@@ -90,8 +92,10 @@ pub struct AcmeOrder {
     /// The private key of the ordered certificate, in PEM.
     pub key: Content,
     /// The certificate that answers the challenge (RFC 8737) with its key, in PEM. Empty if the authority has
-    /// validated the name before.
+    /// validated the name before, or if the order uses HTTP-01.
     pub challenge: Content,
+    /// The answer to HTTP-01 (RFC 8555, 8.3), which begins with the token and a dot. Empty for other orders.
+    pub key_authorization: String,
     /// Routing tables of this version or later contain the challenge. `apply` sets it.
     pub shown: Version,
 }

@@ -42,6 +42,11 @@ pub(super) fn table(table: &RoutedTable, http_port: u16) -> Table {
             .collect(),
         certificates: https.certificates.iter().map(certificate).collect(),
         challenges: https.challenges.iter().map(certificate).collect(),
+        http_challenges: https
+            .http_challenges
+            .iter()
+            .map(|open| (open.name.clone(), open.key_authorization.clone()))
+            .collect(),
         redirects: https.redirect.iter().map(redirect).collect(),
         splits: table.splits.iter().map(splits::split).collect(),
     }

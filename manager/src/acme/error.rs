@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use instant_acme::Problem;
-use swarmlet_core::certificates::Setback;
+use swarmlet_core::certificates::{Challenge, Setback};
 use swarmlet_proto::server_certificate::Unusable;
 
 /// Each text is complete, because it is stored as the reason.
@@ -26,14 +26,15 @@ pub(crate) enum AcmeError {
     Refused(String),
     #[error("the certificate authority does not know the URL: {0}")]
     NotFound(String),
+    #[error("the certificate authority could not validate the name: {detail}. {advice}")]
+    NotValidated {
+        detail: String,
+        advice: String,
+        challenge: Challenge,
+    },
     #[error(
-        "the certificate authority could not validate the name: {0}. Check that its A and AAAA records point to the \
-         nodes, and that port 443 is open to the internet as plain TCP"
-    )]
-    NotValidated(String),
-    #[error(
-        "the certificate authority does not offer the challenge tls-alpn-01: choose another CA; or provide a \
-         certificate with the port option cert=SECRET"
+        "the certificate authority offers no challenge that the cluster can answer (tls-alpn-01, or http-01 with a \
+         route on port 80): choose another CA; or provide a certificate with the port option cert=SECRET"
     )]
     NoChallenge,
     #[error(
@@ -58,7 +59,7 @@ impl AcmeError {
     pub(super) fn setback(&self) -> Setback {
         match self {
             Self::Refused(_)
-            | Self::NotValidated(_)
+            | Self::NotValidated { .. }
             | Self::NoChallenge
             | Self::Unusable(_)
             | Self::Key(_) => Setback::Refused,

@@ -19,8 +19,9 @@ use instant_acme::{
     Account, AuthorizationStatus, CertificateIdentifier, ChallengeStatus, ChallengeType,
     Identifier, NewOrder, Order, OrderStatus,
 };
-use swarmlet_core::certificates::{self, Advice, Step};
+use swarmlet_core::certificates::{self, Advice, Challenge, Step};
 use swarmlet_core::model::{AcmeAccount, AcmeOrder, Certificate, Content, Timestamp, Version};
+use swarmlet_core::state::State;
 use swarmlet_proto::server_certificate::Leaf;
 use time::OffsetDateTime;
 use tokio::time::sleep;
@@ -85,6 +86,13 @@ impl Job {
                     self.login.forget();
                     self.record
                         .failed(error.setback(), &error.to_string(), self.raft.now());
+                    if let AcmeError::NotValidated { challenge, .. } = error {
+                        self.record.switch_challenge(
+                            &self.raft.state(),
+                            challenge,
+                            self.raft.now(),
+                        );
+                    }
                 }
             },
             Step::AskForRenewal => {
@@ -119,7 +127,9 @@ impl Job {
                     is_finalized = true;
                 }
                 OrderStatus::Ready | OrderStatus::Processing | OrderStatus::Valid => {}
-                OrderStatus::Invalid => return Err(verdict(&mut order).await),
+                OrderStatus::Invalid => {
+                    return Err(verdict(&mut order, &stored, &self.raft.state()).await);
+                }
             }
             if order.state().status == OrderStatus::Valid {
                 return self.download(&mut order, &stored).await;
@@ -132,19 +142,36 @@ impl Job {
     /// Places an order, and prepares the answer to its challenge.
     async fn place(&self, account: &Account) -> Result<AcmeOrder> {
         let mut order = self.new_order(account).await?;
-        let mut challenge = Content::default();
+        let (mut challenge, mut key_authorization) = (Content::default(), String::new());
         let mut authorizations = order.authorizations();
         if let Some(mut authorization) = authorizations.next().await.transpose()?
             && authorization.status == AuthorizationStatus::Pending
         {
-            let offered = authorization.challenge(ChallengeType::TlsAlpn01);
+            let is_offered = |kind: &&Challenge| {
+                authorization
+                    .challenges
+                    .iter()
+                    .any(|offer| offer.r#type == challenge_type(**kind))
+            };
+            let usable = certificates::challenges(&self.raft.state(), &self.record);
+            let kind = *usable
+                .iter()
+                .find(is_offered)
+                .ok_or(AcmeError::NoChallenge)?;
+            let offered = authorization.challenge(challenge_type(kind));
             let proof = offered.ok_or(AcmeError::NoChallenge)?.key_authorization();
-            challenge = keys::challenge(&self.record.name, proof.digest().as_ref())?;
+            match kind {
+                Challenge::TlsAlpn => {
+                    challenge = keys::challenge(&self.record.name, proof.digest().as_ref())?
+                }
+                Challenge::Http => key_authorization = proof.as_str().to_owned(),
+            }
         }
         Ok(AcmeOrder {
             url: order.url().to_owned(),
             key: keys::new_key()?,
             challenge,
+            key_authorization,
             shown: Version::default(),
         })
     }
@@ -182,7 +209,8 @@ impl Job {
         let mut authorizations = order.authorizations();
         if let Some(mut authorization) = authorizations.next().await.transpose()?
             && authorization.status == AuthorizationStatus::Pending
-            && let Some(mut challenge) = authorization.challenge(ChallengeType::TlsAlpn01)
+            && let Some(mut challenge) =
+                authorization.challenge(challenge_type(stored.challenge_kind()))
             && challenge.status == ChallengeStatus::Pending
         {
             if let Validation::Refused(reason) = before {
@@ -279,8 +307,15 @@ impl Job {
     }
 }
 
+fn challenge_type(challenge: Challenge) -> ChallengeType {
+    match challenge {
+        Challenge::TlsAlpn => ChallengeType::TlsAlpn01,
+        Challenge::Http => ChallengeType::Http01,
+    }
+}
+
 /// Why an order is invalid. The challenge usually has the better explanation.
-async fn verdict(order: &mut Order) -> AcmeError {
+async fn verdict(order: &mut Order, stored: &AcmeOrder, state: &State) -> AcmeError {
     let mut authorizations = order.authorizations();
     if let Some(Ok(authorization)) = authorizations.next().await
         && let Some(problem) = authorization
@@ -288,7 +323,11 @@ async fn verdict(order: &mut Order) -> AcmeError {
             .iter()
             .find_map(|one| one.error.as_ref())
     {
-        return AcmeError::NotValidated(detail(problem));
+        return AcmeError::NotValidated {
+            detail: detail(problem),
+            advice: certificates::validation_advice(state),
+            challenge: stored.challenge_kind(),
+        };
     }
     let problem = order.state().error.as_ref();
     AcmeError::Refused(

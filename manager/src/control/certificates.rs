@@ -155,13 +155,15 @@ fn unreachable_name(state: &State, spec: &ServiceSpec) -> Option<String> {
     let is_new = |name: &&String| state.certificate(name).is_none();
     let ordered = spec.tls().filter(|tls| tls.secret.is_none());
     let name = ordered.flat_map(|tls| &tls.names).find(is_new)?;
-    // Every port with TLS answers all challenges.
+    // Every port with TLS answers all challenges, and so does every route.
     let others = state.services().flat_map(|service| &service.spec.ports);
-    let mut ports = others
+    let mut public = others
         .chain(&spec.ports)
-        .filter(|port| port.options.tls.is_some());
-    let is_reachable =
-        ports.any(|port| port.published == PortTls::HTTPS_PORT && port.address.is_none());
+        .filter(|port| port.address.is_none());
+    let is_reachable = public.any(|port| match port.options.tls {
+        Some(_) => port.published == PortTls::HTTPS_PORT,
+        None => port.published == PortTls::HTTP_PORT && port.options.reads_http(),
+    });
     (!is_reachable).then(|| {
         format!(
             "the certificate authority validates {name} on port 443, which no service publishes with TLS.\n\

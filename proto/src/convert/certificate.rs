@@ -18,7 +18,8 @@ record!(Certificate {
     version,
     issued,
     order,
-    failure
+    failure,
+    prefers_http
 });
 record!(IssuedCertificate {
     pem, directory;
@@ -29,6 +30,7 @@ record!(AcmeOrder {
     url,
     key,
     challenge,
+    key_authorization,
     shown
 });
 record!(AcmeFailure { reason, refusals, interruptions; retry_at = retry_at_ms });

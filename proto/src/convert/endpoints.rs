@@ -1,8 +1,8 @@
 //! Converts the routing table.
 
 use swarmlet_core::endpoints::{
-    Endpoint, EndpointState, Https, KernelKey, ListenAddress, Listener, NodeZone, Passwords,
-    Redirect, ServerCertificate, Table, Zones,
+    Endpoint, EndpointState, HttpChallenge, Https, KernelKey, ListenAddress, Listener, NodeZone,
+    Passwords, Redirect, ServerCertificate, Table, Zones,
 };
 use swarmlet_core::model::{NodeId, Protocol, ServiceId, TaskId};
 
@@ -17,6 +17,7 @@ mirrored!(EndpointState { Ready, Draining });
 record!(Https {
     certificates,
     challenges,
+    http_challenges,
     redirect,
     passwords
 });
@@ -24,7 +25,17 @@ record!(Passwords { id, content });
 record!(ServerCertificate { names, pem });
 record!(Zones { nodes; services = service_ids });
 record!(NodeZone { zone, has_clients; node = node_id });
-nested!(Passwords, ServerCertificate, Redirect, NodeZone);
+record!(HttpChallenge {
+    name,
+    key_authorization
+});
+nested!(
+    HttpChallenge,
+    Passwords,
+    ServerCertificate,
+    Redirect,
+    NodeZone
+);
 
 impl From<&Table> for v1::EndpointTable {
     fn from(table: &Table) -> Self {

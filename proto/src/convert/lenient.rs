@@ -80,6 +80,7 @@ impl LenientReader {
             https: Https {
                 certificates: self.list("certificates", https.certificates),
                 challenges: self.list("challenges", https.challenges),
+                http_challenges: self.list("http_challenges", https.http_challenges),
                 passwords: self.list("passwords", https.passwords),
                 redirect: https
                     .redirect

@@ -4123,6 +4123,15 @@ pub struct Https {
     pub redirect: ::core::option::Option<Redirect>,
     #[prost(message, repeated, tag = "4")]
     pub passwords: ::prost::alloc::vec::Vec<Passwords>,
+    #[prost(message, repeated, tag = "670")]
+    pub http_challenges: ::prost::alloc::vec::Vec<HttpChallenge>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct HttpChallenge {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub key_authorization: ::prost::alloc::string::String,
 }
 /// A secret of `basic-auth`.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -9886,6 +9895,8 @@ pub struct Certificate {
     pub order: ::core::option::Option<AcmeOrder>,
     #[prost(message, optional, tag = "5")]
     pub failure: ::core::option::Option<AcmeFailure>,
+    #[prost(bool, tag = "670")]
+    pub prefers_http: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct IssuedCertificate {
@@ -9914,6 +9925,8 @@ pub struct AcmeOrder {
     pub challenge: ::core::option::Option<FileContent>,
     #[prost(uint64, tag = "4")]
     pub shown: u64,
+    #[prost(string, tag = "670")]
+    pub key_authorization: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AcmeFailure {

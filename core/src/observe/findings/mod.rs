@@ -164,7 +164,10 @@ impl Finding {
 fn certificate(state: &State, name: &str, now: Timestamp) -> Option<Finding> {
     let record = state.certificate(name)?;
     let failure = record.failure.as_ref()?;
-    if failure.refusals == 0 && failure.interruptions < INTERRUPTIONS {
+    // After the first refusal, the other challenge may succeed at once.
+    let tries_again =
+        failure.refusals == 1 && failure.interruptions == 0 && failure.retry_at <= now;
+    if tries_again || (failure.refusals == 0 && failure.interruptions < INTERRUPTIONS) {
         return Some(Finding::unclear(CERTIFICATE, name));
     }
     let what = match &record.issued {

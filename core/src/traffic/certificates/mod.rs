@@ -36,6 +36,7 @@
 //! | a former leader finishes a step late | `apply` refuses it, because the record has another version |
 //! | the authority is unreachable, or refuses | the old certificate stays. `certificate ls` and events show the reason and the next attempt. |
 //! | the name does not lead to the cluster | the same. The pauses stay below Let's Encrypt's limit of 5 failures per hour. |
+//! | a proxy in front terminates TLS, or a port is closed | the next order uses the other challenge (`challenge.rs`) |
 //! | a request to the authority gets no answer | the same order continues: only a verdict ends it |
 //! | a ready node does not acknowledge | the order waits, and names the node |
 //! | a node cannot listen on the port | the order continues: the name may not lead there, and one node must not let all certificates expire |
@@ -44,6 +45,7 @@
 //! | all managers are lost, and a host reboots | it serves the certificates of its last table; nothing is renewed |
 //! | a name has no certificate yet | handshakes for it fail |
 
+mod challenge;
 mod schedule;
 #[cfg(test)]
 mod tests;
@@ -55,6 +57,7 @@ use crate::drain::Acks;
 use crate::model::{AcmeAccount, AcmeOrder, Certificate, Node, NodeState, Timestamp};
 use crate::state::State;
 
+pub use challenge::{Challenge, challenges, validation_advice};
 pub use schedule::{Advice, Setback};
 
 /// What the leader must do for a name.

@@ -40,6 +40,7 @@ fn order(challenge: &str) -> Option<AcmeOrder> {
         url: "order".to_owned(),
         key: Content::default(),
         challenge: Content(challenge.into()),
+        key_authorization: String::new(),
         shown: Version::default(),
     })
 }
@@ -410,4 +411,73 @@ fn port_80_redirects_unless_a_service_has_it() {
     assert_eq!(redirect(vec![usual(), on_host]), None);
     assert_eq!(redirect(vec![https(8443, NAME, None)]), None);
     assert_eq!(redirect(vec![raw]), None);
+}
+
+#[test]
+fn failed_challenges_alternate_within_the_limit_and_a_renewal_uses_the_one_that_worked() {
+    use Challenge::{Http, TlsAlpn};
+    let mut world = World::with_name();
+    let (begin, mut tried) = (world.now, Vec::new());
+    for _ in 0..5 {
+        let state = world.state.clone();
+        let challenge = challenges(&state, &record(&state, NAME))[0];
+        tried.push((world.now.since(begin).as_secs() / 60, challenge));
+        world.note(|record, now| {
+            record.failed(Setback::Refused, "no answer", now);
+            record.switch_challenge(&state, challenge, now);
+        });
+        world.now = record(&world.state, NAME).failure.unwrap().retry_at;
+    }
+    assert_eq!(
+        tried,
+        [
+            (0, TlsAlpn),
+            (0, Http),
+            (5, TlsAlpn),
+            (5, Http),
+            (65, TlsAlpn)
+        ]
+    );
+    world.issue();
+    assert_eq!(
+        challenges(&world.state, &record(&world.state, NAME)),
+        [Http, TlsAlpn]
+    );
+    // The balancer does not read the requests of this port.
+    world.create(2, service("proxy", vec![ingress(80, 80)]));
+    assert_eq!(
+        challenges(&world.state, &record(&world.state, NAME)),
+        [TlsAlpn]
+    );
+}
+
+#[test]
+fn each_token_needs_a_new_table_and_leaves_it_with_its_order() {
+    let mut world = World::with_name();
+    for answer in ["one.key", "two.key"] {
+        let key_authorization = answer.to_owned();
+        world.note(|record, _| {
+            record.order = order("").map(|order| AcmeOrder {
+                key_authorization,
+                ..order
+            })
+        });
+        let table = endpoints::derive(&world.state);
+        assert_eq!(table.https.http_challenges[0].key_authorization, answer);
+        assert_eq!(
+            record(&world.state, NAME).order.unwrap().shown,
+            table.version
+        );
+    }
+    world.issue();
+    assert_eq!(endpoints::derive(&world.state).https.http_challenges, []);
+}
+
+#[test]
+fn a_failed_validation_names_the_nodes_that_are_down() {
+    let mut world = World::with_name();
+    let host = crate::testing::node(2).description.hostname;
+    assert!(!validation_advice(&world.state).contains(&host));
+    world.node_is(2, NodeState::Down);
+    assert!(validation_advice(&world.state).contains(&format!("point to them: {host}. ")));
 }

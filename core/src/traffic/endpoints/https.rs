@@ -13,10 +13,21 @@ pub struct Https {
     pub certificates: Vec<ServerCertificate>,
     /// The answers to TLS-ALPN-01 challenges.
     pub challenges: Vec<ServerCertificate>,
+    /// The answers to HTTP-01 challenges.
+    pub http_challenges: Vec<HttpChallenge>,
     /// Present if browsers are sent from port 80 to port 443.
     pub redirect: Option<Redirect>,
     /// One for each version of a secret that a listener names in `basic-auth`.
     pub passwords: Vec<Passwords>,
+}
+
+/// The open HTTP-01 challenge of a name.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct HttpChallenge {
+    /// The host that the authority requests.
+    pub name: String,
+    /// See [`AcmeOrder::key_authorization`](crate::model::AcmeOrder::key_authorization).
+    pub key_authorization: String,
 }
 
 /// A secret of `basic-auth`.
@@ -54,7 +65,15 @@ pub(super) fn derive(state: &State, listeners: &[Listener]) -> Https {
             pem: pem.clone(),
         })
     });
+    let http_challenges = state.certificates().filter_map(|record| {
+        let answer = &record.order.as_ref()?.key_authorization;
+        (!answer.is_empty()).then(|| HttpChallenge {
+            name: record.name.clone(),
+            key_authorization: answer.clone(),
+        })
+    });
     Https {
+        http_challenges: http_challenges.collect(),
         certificates: certificates(state, listeners),
         challenges: challenges.collect(),
         redirect: redirect(state, listeners),

@@ -39,7 +39,7 @@ use crate::primary::{self, PrimaryRoute};
 use crate::state::State;
 
 pub use containers::{NetworkService, NetworkTable, NetworkTask, NetworkTaskState, Relay};
-pub use https::{Https, Passwords, Redirect, ServerCertificate};
+pub use https::{HttpChallenge, Https, Passwords, Redirect, ServerCertificate};
 pub use identity::TaskIdentity;
 use on_request::Usage;
 pub use served::{Served, served};

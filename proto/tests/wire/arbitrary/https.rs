@@ -5,7 +5,9 @@ use std::net::IpAddr;
 use proptest::collection::vec;
 use proptest::option;
 use proptest::prelude::*;
-use swarmlet_core::endpoints::{Https, ListenAddress, Passwords, Redirect, ServerCertificate};
+use swarmlet_core::endpoints::{
+    HttpChallenge, Https, ListenAddress, Passwords, Redirect, ServerCertificate,
+};
 use swarmlet_core::model::{
     AcmeAccount, AcmeAuthority, AcmeFailure, AcmeOrder, Certificate, Content, FileId,
     IssuedCertificate, PortOptions, PortRoute, PortTls, Protocol, Timestamp,
@@ -97,6 +99,7 @@ pub(super) fn certificate() -> impl Strategy<Value = Certificate> {
     let order =
         (text(), content(), content(), version()).prop_map(|(url, key, challenge, shown)| {
             AcmeOrder {
+                key_authorization: url.to_uppercase(),
                 url,
                 key,
                 challenge,
@@ -121,6 +124,7 @@ pub(super) fn certificate() -> impl Strategy<Value = Certificate> {
         option::of(failure),
     )
         .prop_map(|(name, version, issued, order, failure)| Certificate {
+            prefers_http: order.is_some(),
             name,
             version,
             issued,
@@ -151,13 +155,23 @@ pub(super) fn table() -> BoxedStrategy<Https> {
         served(),
         option::of(redirect),
         vec(passwords, 0..2),
+        vec(
+            (text(), text()).prop_map(|(name, key_authorization)| HttpChallenge {
+                name,
+                key_authorization,
+            }),
+            0..2,
+        ),
     )
-        .prop_map(|(certificates, challenges, redirect, passwords)| Https {
-            passwords,
-            certificates,
-            challenges,
-            redirect,
-        })
+        .prop_map(
+            |(certificates, challenges, redirect, passwords, http_challenges)| Https {
+                http_challenges,
+                passwords,
+                certificates,
+                challenges,
+                redirect,
+            },
+        )
         .boxed()
 }
 
