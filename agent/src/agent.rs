@@ -173,6 +173,7 @@ pub struct Agent {
     suggested: watch::Sender<Vec<SocketAddr>>,
     connected: watch::Receiver<Connection>,
     problems: watch::Receiver<Vec<NodeProblem>>,
+    table: watch::Receiver<Option<Arc<Table>>>,
     farewell: Farewell,
     stop: CancellationToken,
     parts: Mutex<JoinSet<()>>,
@@ -319,7 +320,7 @@ impl Agent {
             scope: scope.clone(),
         };
         parts.spawn(connector.run(table.clone(), stop.clone()));
-        parts.spawn(router.run(table, to_session, stop.clone()));
+        parts.spawn(router.run(table.clone(), to_session, stop.clone()));
         parts.spawn(session.run(stop.clone()));
         parts.spawn(watcher.run(stop.clone()));
         parts.spawn(cleaner.run(stop.clone()));
@@ -332,10 +333,17 @@ impl Agent {
             suggested,
             connected,
             problems: views.problems,
+            table,
             farewell,
             stop,
             parts: Mutex::new(parts),
         })
+    }
+
+    /// The latest routing table, from a manager or from the disk.
+    #[must_use]
+    pub fn table(&self) -> Option<Arc<Table>> {
+        self.table.borrow().clone()
     }
 
     /// The known managers, with or without a session. This reads a small file.

@@ -2,14 +2,16 @@
 //! Prometheus.
 
 use std::io;
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use anyhow::{Context, Result};
+use swarmlet_core::model::{Cidr, is_public};
 use swarmlet_lb::pages::{self, Answer, Pages};
 use tokio::net::{TcpListener, TcpSocket};
 use tokio_util::sync::CancellationToken;
 
 use crate::health::{UnreachablePorts, health, warnings};
+use crate::interfaces::{self, Local};
 use crate::metrics;
 use crate::view::{Phase, Views};
 
@@ -75,6 +77,35 @@ impl Pages for Node {
             _ => None,
         }
     }
+
+    fn refusal(&self, path: &str, peer: IpAddr, local: IpAddr) -> Option<String> {
+        let phase = (path == "/metrics").then(|| self.views.now())?;
+        let active = phase.active()?;
+        let table = active.agent.table();
+        // Before its first table, a node does not know the setting.
+        let readers = table
+            .as_ref()
+            .map_or(Some(&[][..]), |table| table.metrics_readers.as_deref())?;
+        let peer = peer.to_canonical();
+        (!may_read_metrics(peer, [local, active.address.ip()], readers, interfaces::all)).then(|| format!(
+            "{peer} may not read the metrics: list its network, with those that are already allowed, in `swarmlet cluster update --metrics-allow`\n"
+        ))
+    }
+}
+
+/// A public client shows that the node has a public address, even if a gateway translates that, as on EC2.
+fn may_read_metrics(
+    peer: IpAddr,
+    own: [IpAddr; 2],
+    readers: &[Cidr],
+    interfaces: impl FnOnce() -> Vec<Local>,
+) -> bool {
+    let is_on_host = |local: &Local| {
+        local.address() == peer || (local.is_internal() && local.network.contains(peer))
+    };
+    !own.into_iter().chain([peer]).any(is_public)
+        || readers.iter().any(|network| network.contains(peer))
+        || interfaces().iter().any(is_on_host)
 }
 
 #[cfg(test)]
@@ -89,6 +120,40 @@ mod tests {
         let mut answer = String::new();
         stream.read_to_string(&mut answer).await.unwrap();
         answer
+    }
+
+    #[test]
+    fn a_node_with_a_public_address_shows_metrics_only_to_the_cluster_and_its_readers() {
+        let interfaces = || {
+            let all = [
+                ("lo", "127.0.0.1/8"),
+                ("eth0", "192.0.2.1/24"),
+                ("docker0", "172.17.0.1/16"),
+            ];
+            Vec::from(all.map(|(name, network)| Local {
+                interface: name.to_owned(),
+                network: network.parse().unwrap(),
+            }))
+        };
+        let readers = ["192.0.2.2", "198.51.100.0/24"].map(|text| text.parse().unwrap());
+        for (own, peer, expected) in [
+            ("192.0.2.1", "192.0.2.2", true),
+            ("192.0.2.1", "198.51.100.7", true),
+            ("192.0.2.1", "127.0.0.1", true),
+            ("192.0.2.1", "172.17.0.5", true),
+            ("192.0.2.1", "192.0.2.3", false),
+            ("192.0.2.1", "10.0.0.9", false),
+            ("10.0.0.1", "10.0.0.9", true),
+            ("10.0.0.1", "203.0.113.9", false),
+        ] {
+            let found = may_read_metrics(
+                peer.parse().unwrap(),
+                [own.parse().unwrap(); 2],
+                &readers,
+                interfaces,
+            );
+            assert_eq!(found, expected, "{peer} at {own}");
+        }
     }
 
     #[tokio::test]

@@ -7,7 +7,7 @@
 //! nodes consider a node lost if they cannot connect to its page.
 //!
 //! A load balancer that uses the PROXY protocol also sends its header before a health check. The
-//! header is accepted from any client, because no page depends on the client's address.
+//! header is accepted from any client, and its addresses are ignored.
 //!
 //! Nodes and stand-alone balancers serve `/healthz` and `/metrics` with this server. Only `metrics` defines the names of
 //! the balancer's metrics.
@@ -16,6 +16,7 @@ use std::{
     collections::VecDeque,
     convert::Infallible,
     io::{self, Cursor},
+    net::IpAddr,
     time::Duration,
 };
 
@@ -127,6 +128,11 @@ impl Answer {
 pub trait Pages: Clone + Send + Sync + 'static {
     /// The page at a path such as `/metrics`; `None` if the path is unknown.
     fn page(&self, path: &str) -> impl Future<Output = Option<Answer>> + Send;
+
+    /// The refusal, if the client at `peer` must not read this page at the address `local`.
+    fn refusal(&self, _path: &str, _peer: IpAddr, _local: IpAddr) -> Option<String> {
+        None
+    }
 }
 
 /// Serves pages until the future is dropped. Open connections are still answered after that.
@@ -167,11 +173,21 @@ async fn converse(http: http1::Builder, mut stream: TcpStream, pages: impl Pages
     let Ok(Ok(begun)) = timeout(bounds.head, after_proxy_header(&mut stream)).await else {
         return;
     };
+    let (Ok(peer), Ok(local)) = (stream.peer_addr(), stream.local_addr()) else {
+        return;
+    };
     let (reader, writer) = stream.split();
     let stream = join(Cursor::new(begun).chain(reader), writer);
     let service = service_fn(|request: Request<Incoming>| {
         let pages = pages.clone();
-        async move { Ok::<_, Infallible>(answer(&request, &pages).await) }
+        async move {
+            Ok::<_, Infallible>(
+                match pages.refusal(request.uri().path(), peer.ip(), local.ip()) {
+                    Some(text) => Answer::plain(StatusCode::FORBIDDEN, text).into_response(),
+                    None => answer(&request, &pages).await,
+                },
+            )
+        }
     });
     // A client that disconnects, or does not speak HTTP, is not an error of this server.
     if let Err(error) = http.serve_connection(TokioIo::new(stream), service).await {

@@ -57,8 +57,9 @@ impl Manager {
     /// [`ManagerError`]. If the log is already in use, the node belongs to a cluster.
     pub async fn bootstrap(
         config: ManagerConfig,
-        request: BootstrapRequest,
+        mut request: BootstrapRequest,
     ) -> Result<(Self, Identity), ManagerError> {
+        request.spec.metrics_allow.get_or_insert_default();
         let cluster_id = ClusterId::from_random(random::bits()?);
         let node_id = NodeId::from_random(random::bits()?);
         let root = ca::new_root(&cluster_id, clock::date())?;

@@ -50,6 +50,11 @@ pub(crate) struct ClusterUpdateArgs {
     /// Existing networks keep their subnets.
     #[arg(long, value_name = "CIDR", value_parser = crate::values::address_pool)]
     pub(crate) default_addr_pool: Option<Cidr>,
+    /// Networks that may read /metrics on nodes with a public address
+    ///
+    /// Separate networks with commas. They replace the earlier list. `none` allows only the cluster.
+    #[arg(long, value_name = "NETWORKS", value_delimiter = ',')]
+    pub(crate) metrics_allow: Option<Vec<String>>,
     /// Post failures as JSON to this URL, such as a Slack webhook
     ///
     /// `-` reads the URL from standard input. `none` turns notifications off.

@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 use serde::Serialize;
-use swarmlet_core::model::{Role, Timestamp};
+use swarmlet_core::model::{Cidr, Role, Timestamp};
 use swarmlet_proto::v1;
 
 use super::backup_schedule;
@@ -37,9 +37,15 @@ pub(crate) async fn run(command: ClusterCommand, client: &Client) -> Result<()> 
         args.notify.as_deref() != Some("-") || args.notify != args.notify_ping,
         "--notify and --notify-ping cannot both read standard input: set them with two commands"
     );
+    let metrics_allow = args
+        .metrics_allow
+        .as_deref()
+        .map(metrics_networks)
+        .transpose()?;
     backup_schedule::configure(&args, client).await?;
     let request = v1::UpdateClusterRequest {
         expected: 0,
+        metrics_allow,
         managers: args.managers,
         task_history_limit: args.task_history_limit,
         add_manager_roles: args.manager_role_add,
@@ -54,6 +60,10 @@ pub(crate) async fn run(command: ClusterCommand, client: &Client) -> Result<()> 
     if request != v1::UpdateClusterRequest::default() {
         let scales = request.scale_hosts.is_some() || request.shrink_after_ns.is_some();
         let answer = call(client.control().update_cluster(request)).await?;
+        anyhow::ensure!(
+            answer.limits_metrics || args.metrics_allow.is_none(),
+            "the leader runs an earlier version, which ignores --metrics-allow: upgrade all nodes, and repeat the command"
+        );
         if scales {
             anyhow::ensure!(
                 !answer.scaling.is_empty(),
@@ -74,6 +84,14 @@ pub(crate) async fn run(command: ClusterCommand, client: &Client) -> Result<()> 
         super::notify::test(client).await?;
     }
     Ok(())
+}
+
+fn metrics_networks(given: &[String]) -> Result<v1::CidrList> {
+    let listed = given.iter().filter(|_| given != ["none"]);
+    let networks = listed.map(|text| Ok(text.trim().parse::<Cidr>()?.to_string()));
+    Ok(v1::CidrList {
+        networks: networks.collect::<Result<_>>()?,
+    })
 }
 
 /// Shows or rotates a join token.

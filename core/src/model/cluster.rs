@@ -121,6 +121,10 @@ pub struct ClusterSpec {
         serialize_with = "nanoseconds"
     )]
     pub shrink_after: Option<Duration>,
+    /// The networks outside the cluster that may read the metrics of nodes with public addresses. Absent in clusters of
+    /// version 0.4 and earlier, where every client may.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub metrics_allow: Option<Vec<Cidr>>,
 }
 
 /// Which EC2 instances may join without a token.
@@ -208,6 +212,7 @@ impl Default for ClusterSpec {
             aws: None,
             scale_hosts: None,
             shrink_after: None,
+            metrics_allow: None,
             node_unknown_after: Duration::from_secs(4),
             node_replace_delay: Duration::from_secs(3),
             address_pool: Self::DEFAULT_ADDRESS_POOL

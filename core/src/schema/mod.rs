@@ -72,6 +72,11 @@ pub enum Asked<'a> {
 pub const FEATURES: &[Feature] = &[
     LIVE_BACKUPS,
     Feature {
+        name: "`cluster update --metrics-allow`",
+        schema: 5,
+        is_used: |asked| matches!(asked, Asked::Command(Command::UpdateCluster { spec, .. }) if spec.metrics_allow.is_some()),
+    },
+    Feature {
         name: "the roles of tasks",
         schema: 5,
         is_used: |asked| matches!(asked, Asked::Command(Command::NotePrimary(_))),

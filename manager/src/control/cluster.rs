@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use swarmlet_core::command::Command;
-use swarmlet_core::model::{AwsTrust, ClusterSpec, ScaleHosts, Version};
+use swarmlet_core::model::{AwsTrust, ClusterSpec, InvalidCidr, ScaleHosts, Version};
 use swarmlet_core::schema::{self, Asked, Feature};
 use swarmlet_core::state::State;
 use swarmlet_core::{aws_roles, hosts};
@@ -65,6 +65,7 @@ impl ControlService {
         Ok(v1::UpdateClusterResponse {
             version,
             scaling,
+            limits_metrics: true,
             warnings,
         })
     }
@@ -84,6 +85,12 @@ fn update(
     if let Some(pool) = &request.address_pool {
         let invalid = |_| Status::invalid_argument(format!("invalid address pool {pool:?}"));
         spec.address_pool = pool.parse().map_err(invalid)?;
+    }
+    if let Some(list) = &request.metrics_allow {
+        let networks: Result<Vec<_>, InvalidCidr> =
+            list.networks.iter().map(|text| text.parse()).collect();
+        spec.metrics_allow =
+            Some(networks.map_err(|error| Status::invalid_argument(error.to_string()))?);
     }
     edit_roles(spec.aws.as_mut(), request)?;
     spec.scale_hosts = match request.scale_hosts.as_deref() {

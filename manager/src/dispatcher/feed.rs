@@ -179,10 +179,11 @@ fn is_same(one: &Table, other: &Table) -> bool {
         splits,
         zones,
         kernel_key,
+        metrics_readers,
     } = one;
     (listeners, relays, kernel_key) == (&other.listeners, &other.relays, &other.kernel_key)
         && (networks, https, splits) == (&other.networks, &other.https, &other.splits)
-        && *zones == other.zones
+        && (zones, metrics_readers) == (&other.zones, &other.metrics_readers)
 }
 
 fn replace<T: PartialEq>(told: &mut Arc<T>, now: T) -> bool {

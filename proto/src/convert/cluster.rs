@@ -1,12 +1,12 @@
 //! Converts the cluster, including secrets that must never be printed.
 
 use swarmlet_core::model::{
-    AwsTrust, BackupKey, Cluster, ClusterSpec, HostPhase, HostScaling, JoinSecret, Leader, RootCa,
-    ScaleHosts,
+    AwsTrust, BackupKey, Cidr, Cluster, ClusterSpec, HostPhase, HostScaling, JoinSecret, Leader,
+    RootCa, ScaleHosts,
 };
 
 use super::Malformed;
-use super::field::{array, malformed, mirrored, nested, record};
+use super::field::{Field, array, malformed, mirrored, nested, record};
 use crate::v1;
 
 record!(Cluster {
@@ -15,7 +15,7 @@ record!(Cluster {
     created_at = created_at_ms
 });
 record!(ClusterSpec {
-    task_history_limit, address_pool, managers, aws, scale_hosts;
+    task_history_limit, address_pool, managers, aws, scale_hosts, metrics_allow;
     shrink_after = shrink_after_ns,
     node_unknown_after = node_unknown_after_ns, node_replace_delay = node_replace_delay_ns
 });
@@ -44,6 +44,18 @@ nested!(
     RootCa,
     JoinSecret
 );
+
+impl Field<v1::CidrList> for Vec<Cidr> {
+    fn encode(&self) -> v1::CidrList {
+        v1::CidrList {
+            networks: Field::encode(self),
+        }
+    }
+
+    fn decode(field: &str, value: v1::CidrList) -> Result<Self, Malformed> {
+        Field::decode(field, value.networks)
+    }
+}
 
 impl From<&RootCa> for v1::RootCa {
     fn from(root: &RootCa) -> Self {

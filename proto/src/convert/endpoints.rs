@@ -47,6 +47,7 @@ impl From<&Table> for v1::EndpointTable {
             splits: messages(&table.splits),
             zones: (table.zones != Zones::default()).then(|| (&table.zones).into()),
             https: Some((&table.https).into()),
+            metrics_readers: table.metrics_readers.encode(),
             kernel_key: table.kernel_key.map(|key| v1::KernelKey {
                 data: key.0.to_vec(),
             }),

@@ -86,6 +86,12 @@ impl LenientReader {
                     .redirect
                     .and_then(|it| self.keep(required("redirect", Some(it)))),
             },
+            metrics_readers: message.metrics_readers.map(|list| {
+                list.networks
+                    .iter()
+                    .flat_map(|network| network.parse())
+                    .collect()
+            }),
             kernel_key: message
                 .kernel_key
                 .and_then(|it| self.keep(required("kernel_key", Some(it)))),

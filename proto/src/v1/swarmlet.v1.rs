@@ -3923,6 +3923,8 @@ pub struct ClusterSpec {
     pub scale_hosts: ::core::option::Option<i32>,
     #[prost(uint64, optional, tag = "481")]
     pub shrink_after_ns: ::core::option::Option<u64>,
+    #[prost(message, optional, tag = "670")]
+    pub metrics_allow: ::core::option::Option<CidrList>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 #[prost(skip_debug)]
@@ -3964,6 +3966,14 @@ pub struct EndpointTable {
     /// Absent unless a service prefers zones.
     #[prost(message, optional, tag = "30")]
     pub zones: ::core::option::Option<Zones>,
+    /// Absent if every client may read metrics.
+    #[prost(message, optional, tag = "670")]
+    pub metrics_readers: ::core::option::Option<CidrList>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CidrList {
+    #[prost(string, repeated, tag = "1")]
+    pub networks: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Zones {
@@ -15252,6 +15262,8 @@ pub struct UpdateClusterRequest {
     pub scale_hosts: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(uint64, optional, tag = "9")]
     pub shrink_after_ns: ::core::option::Option<u64>,
+    #[prost(message, optional, tag = "670")]
+    pub metrics_allow: ::core::option::Option<CidrList>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct UpdateClusterResponse {
@@ -15262,6 +15274,9 @@ pub struct UpdateClusterResponse {
     pub scaling: ::prost::alloc::string::String,
     #[prost(string, repeated, tag = "3")]
     pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Version 0.4 ignores `metrics_allow`, and sends false.
+    #[prost(bool, tag = "670")]
+    pub limits_metrics: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct UpdateFileRequest {

@@ -27,10 +27,10 @@ pub(super) static MESSAGES: &[&[(u32, Rule)]] = &[
     &[(1, Message(21)), (2, Message(21))], // ResourceRequirements
     &[(1, Shown), (2, Shown), (10, Shown)], // Resources
     &[(1, Shown), (2, Shown), (3, Shown), (4, Shown)], // RestartPolicy
-    &[(1, Message(24)), (11, Shown), (12, Shown), (13, Message(94))], // Placement
+    &[(1, Message(24)), (11, Shown), (12, Shown), (13, Message(95))], // Placement
     &[(1, Hidden), (2, Shown), (3, Hidden)], // Constraint
     &[(1, Shown), (2, Hidden)], // Attachment
-    &[(1, Shown), (2, Hidden), (3, Hidden), (4, Hidden), (5, Labels), (6, Message(27)), (9, Message(31)), (12, Message(36)), (30, Message(41)), (230, Message(141)), (300, Message(30)), (340, Message(94)), (450, Message(35)), (451, Message(35)), (550, Message(28))], // ContainerSpec
+    &[(1, Shown), (2, Hidden), (3, Hidden), (4, Hidden), (5, Labels), (6, Message(27)), (9, Message(31)), (12, Message(36)), (30, Message(41)), (230, Message(142)), (300, Message(30)), (340, Message(95)), (450, Message(35)), (451, Message(35)), (550, Message(28))], // ContainerSpec
     &[(1, Hidden), (2, Hidden), (3, Hidden), (4, Hidden), (5, Shown), (6, Shown), (190, Hidden), (480, Hidden)], // ContainerSettings
     &[(1, Hidden), (2, Hidden), (3, Hidden), (8, Hidden), (11, Message(29))], // EngineOptions
     &[(1, Shown), (2, Shown), (3, Shown), (4, Shown), (5, Shown), (6, Shown), (7, Shown), (8, Hidden), (9, Hidden), (10, Hidden), (11, Hidden), (20, Shown)], // EngineSettings
@@ -72,7 +72,7 @@ pub(super) static MESSAGES: &[&[(u32, Rule)]] = &[
     &[(1, Shown), (2, Shown), (3, Shown), (4, Message(66))], // JobRuns
     &[(1, Shown), (2, Shown), (3, Shown), (4, Shown), (5, Shown), (6, Shown), (7, Prose), (8, Shown)], // JobRun
     &[(1, Shown), (2, Message(68)), (3, Message(19))], // ListTasksResponse
-    &[(1, Shown), (2, Shown), (3, Shown), (4, Shown), (5, Shown), (6, Shown), (7, Message(19)), (8, Message(16)), (9, Shown), (10, Shown), (11, Shown), (12, Message(69)), (13, Message(76)), (14, Message(75)), (15, Shown), (20, Shown), (31, Shown), (100, Values(&Shown)), (120, Shown), (400, Message(74)), (490, Shown), (600, Message(6)), (630, Shown)], // Task
+    &[(1, Shown), (2, Shown), (3, Shown), (4, Shown), (5, Shown), (6, Shown), (7, Message(19)), (8, Message(16)), (9, Shown), (10, Shown), (11, Shown), (12, Message(69)), (13, Message(76)), (14, Message(75)), (15, Shown), (20, Shown), (31, Shown), (100, Values(&Shown)), (120, Shown), (400, Message(74)), (490, Shown), (600, Message(6)), (630, Shown), (670, Shown)], // Task
     &[(1, Shown), (2, Shown), (3, Prose), (4, Prose), (5, Message(70)), (6, Message(73))], // TaskStatus
     &[(1, Shown), (2, Shown), (3, Shown), (4, Shown), (5, Shown), (6, Message(72)), (7, Shown), (300, Message(71)), (400, Shown), (401, Shown), (590, Shown), (600, Shown)], // ContainerStatus
     &[(1, Shown), (2, Shown), (3, Shown), (4, Shown), (5, Shown)], // SidecarStatus
@@ -90,25 +90,26 @@ pub(super) static MESSAGES: &[&[(u32, Rule)]] = &[
     &[(1, Shown), (2, Shown), (3, Shown), (4, Shown), (5, Shown), (6, Shown), (7, Shown), (8, Shown), (9, Shown), (40, Message(84)), (490, Shown), (491, Shown)], // InfoResponse
     &[(1, Shown), (2, Shown), (3, Hidden)], // RaftInfo
     &[(1, Shown), (2, Shown), (3, Shown), (4, Message(86)), (5, Shown)], // InspectClusterResponse
-    &[(1, Shown), (2, Shown), (3, Shown), (400, Shown), (480, Shown), (481, Shown), (800, Shown), (801, Message(87))], // ClusterSpec
+    &[(1, Shown), (2, Shown), (3, Shown), (400, Shown), (480, Shown), (481, Shown), (670, Message(87)), (800, Shown), (801, Message(88))], // ClusterSpec
+    &[(1, Shown)], // CidrList
     &[(1, Shown), (2, Shown), (3, Shown), (4, Shown)], // AwsTrust
-    &[(1, Shown), (2, Message(89))], // ListNodesResponse
-    &[(1, Message(91)), (2, Shown), (620, Message(90))], // NodeView
+    &[(1, Shown), (2, Message(90))], // ListNodesResponse
+    &[(1, Message(92)), (2, Shown), (620, Message(91))], // NodeView
     &[(1, Shown), (2, Shown), (3, Shown)], // HostUse
-    &[(1, Shown), (2, Shown), (3, Shown), (4, Message(92)), (5, Message(93)), (6, Message(95)), (7, Message(96)), (8, Message(99)), (20, Message(100)), (300, Shown), (800, Message(97))], // Node
+    &[(1, Shown), (2, Shown), (3, Shown), (4, Message(93)), (5, Message(94)), (6, Message(96)), (7, Message(97)), (8, Message(100)), (20, Message(101)), (300, Shown), (800, Message(98))], // Node
     &[(1, Shown), (2, Shown)], // NodeSpec
-    &[(1, Shown), (2, Shown), (3, Message(94)), (4, Message(21)), (5, Shown), (6, Shown), (8, Shown), (9, Shown), (10, Shown), (11, Shown), (25, Shown), (26, Shown), (400, Shown), (401, Prose), (402, Shown)], // NodeDescription
+    &[(1, Shown), (2, Shown), (3, Message(95)), (4, Message(21)), (5, Shown), (6, Shown), (8, Shown), (9, Shown), (10, Shown), (11, Shown), (25, Shown), (26, Shown), (400, Shown), (401, Prose), (402, Shown)], // NodeDescription
     &[(1, Shown), (2, Shown)], // Platform
     &[(1, Shown), (2, Prose), (3, Shown)], // NodeStatus
     &[(1, Shown), (2, Shown)], // ManagerInfo
-    &[(1, Shown), (2, Shown), (3, Shown), (4, Shown), (5, Message(98)), (6, Shown)], // Lifecycle
+    &[(1, Shown), (2, Shown), (3, Shown), (4, Shown), (5, Message(99)), (6, Shown)], // Lifecycle
     &[(1, Shown), (2, Prose), (3, Shown), (4, Shown)], // Notice
     &[(1, Shown), (2, Shown), (3, Prose)], // PortProblem
-    &[(1, Shown), (2, Message(102)), (3, Message(104)), (4, Message(106)), (5, Message(107)), (6, Message(108)), (7, Message(109)), (8, Message(111)), (9, Message(112)), (70, Message(110)), (110, Message(105))], // Problem
+    &[(1, Shown), (2, Message(103)), (3, Message(105)), (4, Message(107)), (5, Message(108)), (6, Message(109)), (7, Message(110)), (8, Message(112)), (9, Message(113)), (70, Message(111)), (110, Message(106))], // Problem
     &[(1, Shown), (2, Shown), (3, Shown)], // Place
-    &[(1, Message(101)), (2, Message(103)), (3, Shown), (4, Shown)], // ClosedPorts
+    &[(1, Message(102)), (2, Message(104)), (3, Shown), (4, Shown)], // ClosedPorts
     &[(1, Shown), (2, Shown)], // PortRange
-    &[(1, Message(101)), (2, Shown)], // CutOff
+    &[(1, Message(102)), (2, Shown)], // CutOff
     &[], // SilentProblem
     &[(1, Shown)], // ClockProblem
     &[(1, Shown), (2, Hidden), (3, Shown), (4, Shown)], // DiskProblem
@@ -118,75 +119,75 @@ pub(super) static MESSAGES: &[&[(u32, Rule)]] = &[
     &[(1, Shown), (2, Shown)], // OutdatedProblem
     &[(1, Shown), (2, Prose), (3, Prose), (4, Prose)], // Impairment
     &[(1, Shown)], // BalancerStatusResponse
-    &[(1, Shown), (2, Message(115))], // ListNetworksResponse
-    &[(1, Shown), (2, Shown), (3, Shown), (4, Message(116)), (5, Shown), (6, Shown)], // Network
+    &[(1, Shown), (2, Message(116))], // ListNetworksResponse
+    &[(1, Shown), (2, Shown), (3, Shown), (4, Message(117)), (5, Shown), (6, Shown)], // Network
     &[(1, Shown), (2, Labels), (3, Shown), (4, Shown), (5, Shown), (350, Shown), (351, Shown)], // NetworkSpec
-    &[(1, Shown), (2, Message(118))], // ListFilesResponse
-    &[(1, Shown), (2, Shown), (3, Shown), (4, Shown), (5, Shown), (6, Message(119))], // StoredFile
-    &[(1, Shown), (2, Labels), (3, Message(120)), (4, Shown)], // FileSpec
+    &[(1, Shown), (2, Message(119))], // ListFilesResponse
+    &[(1, Shown), (2, Shown), (3, Shown), (4, Shown), (5, Shown), (6, Message(120))], // StoredFile
+    &[(1, Shown), (2, Labels), (3, Message(121)), (4, Shown)], // FileSpec
     &[(1, Hidden)], // FileContent
-    &[(1, Shown), (2, Shown), (3, Message(122))], // ListCertificatesResponse
+    &[(1, Shown), (2, Shown), (3, Message(123))], // ListCertificatesResponse
     &[(1, Shown), (2, Shown), (3, Shown), (4, Shown), (5, Shown), (6, Shown), (7, Shown), (8, Prose)], // CertificateView
-    &[(1, Shown), (2, Message(124)), (100, Message(127)), (180, Message(131)), (450, Message(131)), (490, Prose)], // ListVolumesResponse
-    &[(1, Shown), (2, Shown), (3, Shown), (4, Shown), (5, Shown), (6, Shown), (100, Shown), (450, Shown), (451, Message(126)), (452, Shown), (620, Message(125)), (621, Shown)], // Volume
+    &[(1, Shown), (2, Message(125)), (100, Message(128)), (180, Message(132)), (450, Message(132)), (490, Prose)], // ListVolumesResponse
+    &[(1, Shown), (2, Shown), (3, Shown), (4, Shown), (5, Shown), (6, Shown), (100, Shown), (450, Shown), (451, Message(127)), (452, Shown), (620, Message(126)), (621, Shown)], // Volume
     &[(1, Shown), (2, Shown)], // IncompleteData
     &[(1, Shown), (2, Shown), (3, Shown), (4, Shown), (5, Shown), (6, Prose), (630, Shown)], // LastBackup
-    &[(1, Shown), (2, Shown), (3, Message(128)), (4, Shown), (5, Shown), (6, Message(130))], // NodeVolumes
-    &[(1, Shown), (2, Shown), (4, Shown), (490, Message(129))], // ReportedVolume
+    &[(1, Shown), (2, Shown), (3, Message(129)), (4, Shown), (5, Shown), (6, Message(131))], // NodeVolumes
+    &[(1, Shown), (2, Shown), (4, Shown), (490, Message(130))], // ReportedVolume
     &[(1, Shown), (2, Shown), (3, Shown), (4, Shown)], // VolumeStamp
     &[(1, Shown), (2, Shown), (3, Shown), (4, Prose)], // VolumeRemoval
     &[(1, Shown), (2, Shown), (3, Shown), (4, Shown), (5, Shown), (6, Shown), (7, Shown), (8, Shown), (9, Shown), (10, Shown), (11, Shown), (12, Prose), (13, Shown), (180, Shown), (450, Shown), (451, Shown), (490, Shown)], // Operation
-    &[(1, Message(133)), (2, Shown), (3, Shown), (4, Shown), (630, Shown), (660, Shown)], // BackupScheduleResponse
-    &[(1, Shown), (2, Shown), (3, Shown), (4, Shown), (5, Shown), (6, Shown), (7, Shown), (8, Message(135)), (9, Message(136)), (10, Shown), (480, Message(134)), (481, Shown)], // BackupSchedule
+    &[(1, Message(134)), (2, Shown), (3, Shown), (4, Shown), (630, Shown), (660, Shown)], // BackupScheduleResponse
+    &[(1, Shown), (2, Shown), (3, Shown), (4, Shown), (5, Shown), (6, Shown), (7, Shown), (8, Message(136)), (9, Message(137)), (10, Shown), (480, Message(135)), (481, Shown)], // BackupSchedule
     &[(1, Shown), (2, Shown), (3, Shown)], // BackupTime
     &[(1, Shown), (2, Shown), (3, Shown), (4, Shown)], // GoodBackup
     &[(1, Shown), (2, Shown), (3, Prose)], // BackupFailure
-    &[(1, Message(138)), (2, Prose), (470, Values(&Prose))], // ImageList
-    &[(1, Message(139)), (2, Shown), (3, Shown), (4, Shown), (5, Shown), (6, Shown)], // ListedImage
-    &[(1, Shown), (2, Message(141)), (3, Shown), (4, Shown), (5, Shown), (6, Message(140))], // StoredImage
+    &[(1, Message(139)), (2, Prose), (470, Values(&Prose))], // ImageList
+    &[(1, Message(140)), (2, Shown), (3, Shown), (4, Shown), (5, Shown), (6, Shown)], // ListedImage
+    &[(1, Shown), (2, Message(142)), (3, Shown), (4, Shown), (5, Shown), (6, Message(141))], // StoredImage
     &[(1, Shown), (2, Shown)], // StackBuild
-    &[(1, Message(142))], // ImageContent
-    &[(1, Message(94)), (2, Shown), (3, Shown)], // ImageVariant
-    &[(1, Shown), (2, Message(144)), (3, Message(145))], // ReadEventsResponse
+    &[(1, Message(143))], // ImageContent
+    &[(1, Message(95)), (2, Shown), (3, Shown)], // ImageVariant
+    &[(1, Shown), (2, Message(145)), (3, Message(146))], // ReadEventsResponse
     &[(1, Shown), (2, Shown)], // MissingEvents
     &[(1, Shown), (2, Shown), (3, Shown), (4, Shown), (5, Shown), (6, Shown), (7, Shown), (8, Shown), (9, Details), (10, Prose)], // Event
-    &[(1, Message(147))], // ListFindingsResponse
+    &[(1, Message(148))], // ListFindingsResponse
     &[(1, Shown), (2, Shown), (3, Prose), (4, Prose), (5, Shown), (6, Shown), (7, Prose), (9, Shown), (10, Shown)], // Finding
     &[(1, Shown), (2, Prose), (3, Shown), (4, Shown)], // NotifierStatus
-    &[(1, Message(151)), (2, Message(152)), (3, Prose), (4, Message(150))], // ReadLogsResponse
+    &[(1, Message(152)), (2, Message(153)), (3, Prose), (4, Message(151))], // ReadLogsResponse
     &[(1, Shown)], // LogHeader
     &[(1, Shown), (2, Shown), (3, Shown), (4, Shown), (5, Shown), (6, Shown), (300, Shown)], // LogSource
-    &[(1, Message(153))], // LogLines
+    &[(1, Message(154))], // LogLines
     &[(1, Shown), (2, Shown), (3, Shown), (4, Shown)], // LogLine
-    &[(1, Message(155)), (2, Values(&Message(157))), (3, Values(&Message(157))), (4, Shown)], // ReadUsageResponse
+    &[(1, Message(156)), (2, Values(&Message(158))), (3, Values(&Message(158))), (4, Shown)], // ReadUsageResponse
     &[(1, Shown), (2, Shown), (3, Shown), (490, Shown)], // TaskCpu
-    &[(1, Shown), (2, Message(157)), (3, Values(&Shown))], // ReadHistoryResponse
+    &[(1, Shown), (2, Message(158)), (3, Values(&Shown))], // ReadHistoryResponse
     &[(1, Shown), (2, Shown), (3, Shown), (4, Shown), (5, Shown), (6, Shown), (7, Shown), (8, Shown)], // UsagePoint
 ];
 
 /// The message with which an RPC answers.
 pub(super) static ANSWERS: &[(&str, usize)] = &[
-    ("Logs/ReadLogs", 149),
-    ("BackupSchedules/ConfigureBackups", 132),
-    ("BackupSchedules/InspectBackups", 132),
-    ("LocalBalancer/BalancerStatus", 113),
+    ("Logs/ReadLogs", 150),
+    ("BackupSchedules/ConfigureBackups", 133),
+    ("BackupSchedules/InspectBackups", 133),
+    ("LocalBalancer/BalancerStatus", 114),
     ("Local/Info", 83),
-    ("Events/ReadEvents", 143),
-    ("Notifications/SetNotifyUrl", 148),
-    ("Notifications/TestNotifier", 148),
-    ("Notifications/InspectNotifier", 148),
-    ("Notifications/SetPingUrl", 148),
-    ("Notifications/ListFindings", 146),
+    ("Events/ReadEvents", 144),
+    ("Notifications/SetNotifyUrl", 149),
+    ("Notifications/TestNotifier", 149),
+    ("Notifications/InspectNotifier", 149),
+    ("Notifications/SetPingUrl", 149),
+    ("Notifications/ListFindings", 147),
     ("Control/InspectCluster", 85),
-    ("Control/ListNodes", 88),
+    ("Control/ListNodes", 89),
     ("Control/ListServices", 45),
     ("Control/ListDeployments", 77),
-    ("Control/ListNetworks", 114),
-    ("Control/ListFiles", 117),
-    ("Control/ListVolumes", 123),
-    ("Control/ListCertificates", 121),
+    ("Control/ListNetworks", 115),
+    ("Control/ListFiles", 118),
+    ("Control/ListVolumes", 124),
+    ("Control/ListCertificates", 122),
     ("Control/ListTasks", 67),
-    ("Images/ListImages", 137),
-    ("Usage/ReadUsage", 154),
-    ("Usage/ReadHistory", 156),
+    ("Images/ListImages", 138),
+    ("Usage/ReadUsage", 155),
+    ("Usage/ReadHistory", 157),
 ];

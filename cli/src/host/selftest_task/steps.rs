@@ -291,7 +291,7 @@ async fn get(page: SocketAddr, path: &str, padding: usize) -> Result<String, Fau
     })
     .await;
     // The page gives up on a request that does not arrive, and closes the connection.
-    let is_answer = |text: &String| matches!(text.split(' ').nth(1), Some("200" | "404"));
+    let is_answer = |text: &String| matches!(text.split(' ').nth(1), Some("200" | "403" | "404"));
     answer.ok().filter(is_answer).ok_or_else(Fault::no_answer)
 }
 

@@ -74,6 +74,10 @@ pub(crate) struct Rollout {
 
 /// Progress of an update.
 #[derive(Debug)]
+#[expect(
+    clippy::large_enum_variant,
+    reason = "there is one at a time, on the stack"
+)]
 pub(crate) enum Phase {
     /// Tasks are being replaced.
     Active,

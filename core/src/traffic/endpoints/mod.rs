@@ -32,8 +32,8 @@ use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 
 use crate::model::{
-    LbPolicy, Node, NodeId, NodeState, PortMode, PortOptions, PortSpec, Protocol, ProxyProtocol,
-    Service, ServiceId, Task, TaskId, TaskPort, TaskState, Version,
+    Cidr, LbPolicy, Node, NodeId, NodeState, PortMode, PortOptions, PortSpec, Protocol,
+    ProxyProtocol, Service, ServiceId, Task, TaskId, TaskPort, TaskState, Version,
 };
 use crate::primary::{self, PrimaryRoute};
 use crate::state::State;
@@ -68,6 +68,8 @@ pub struct Table {
     pub zones: Zones,
     /// The manager adds it to the derived table. `None` from managers of version 0.1.
     pub kernel_key: Option<KernelKey>,
+    /// The clients that may read the metrics of a node with a public address; `None` for all.
+    pub metrics_readers: Option<Vec<Cidr>>,
 }
 
 /// The secret with which the kernel paths of all nodes sign their connections to each other.
@@ -177,7 +179,18 @@ pub fn derive(state: &State) -> Table {
         zones: zones::derive(state, &splits),
         splits,
         kernel_key: None,
+        metrics_readers: metrics_readers(state),
     }
+}
+
+fn metrics_readers(state: &State) -> Option<Vec<Cidr>> {
+    let allowed = state.cluster()?.spec.metrics_allow.as_ref()?;
+    let addresses = state.nodes().map(|node| node.description.address);
+    // Clients on the node itself need no entry.
+    let nodes = addresses
+        .filter(|address| !address.is_loopback())
+        .filter_map(|address| Cidr::new(address, if address.is_ipv4() { 32 } else { 128 }));
+    Some(nodes.chain(allowed.iter().copied()).collect())
 }
 
 /// Whether balancers may have connections to a task; such a task must drain before it stops. This includes tasks

@@ -77,6 +77,7 @@ fn networks(tasks: Vec<NetworkTask>, own: Vec<(TaskId, OwnTask)>) -> NodeNetwork
         splits: Vec::new(),
         zones: endpoints::Zones::default(),
         kernel_key: None,
+        metrics_readers: None,
         relays: vec![relay(1, "10.0.0.1:2374"), relay(2, "10.0.0.2:2374")],
         networks: vec![NetworkTable {
             id: network(),

@@ -380,6 +380,9 @@ fn cluster_spec() -> impl Strategy<Value = ClusterSpec> {
                 aws: seats.1,
                 scale_hosts: seats.2,
                 shrink_after: seats.3,
+                metrics_allow: seats
+                    .3
+                    .map(|_| vec![address_pool; task_history_limit as usize % 3]),
                 task_history_limit,
                 node_unknown_after,
                 node_replace_delay,
@@ -560,9 +563,21 @@ pub(crate) fn table() -> impl Strategy<Value = Table> {
         release::splits(),
         zones(),
         option::of(any::<[u8; 16]>().prop_map(KernelKey)),
+        option::of(vec(subnet(), 0..3)),
     )
         .prop_map(
-            |(version, listeners, relays, networks, https, splits, zones, kernel_key)| Table {
+            |(
+                version,
+                listeners,
+                relays,
+                networks,
+                https,
+                splits,
+                zones,
+                kernel_key,
+                metrics_readers,
+            )| Table {
+                metrics_readers,
                 zones,
                 kernel_key,
                 splits,
