@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use swarmlet_core::model::Availability;
+use swarmlet_core::private_ports::unserved_without_relay;
 use swarmlet_lb::status::{EndpointCondition, ListenerStatus};
 use swarmlet_lb::table::Protocol;
 use tokio::sync::Mutex;
@@ -62,7 +63,7 @@ fn unreachable_tasks(listener: &ListenerStatus) -> Option<String> {
     })
 }
 
-/// `Ok` while the node can forward; otherwise every reason why it cannot.
+/// `Ok` while the node can forward; otherwise the reasons why it cannot.
 pub(crate) fn health(views: &Views) -> Result<(), Vec<String>> {
     let phase = views.now();
     let Some(active) = phase.active() else {
@@ -81,7 +82,15 @@ pub(crate) fn health(views: &Views) -> Result<(), Vec<String>> {
         .map(|spec| spec.availability)
         .filter(|_| !views.hides_drain());
     let condition = active.balancer.condition().borrow().clone();
-    judge(availability, &condition, active.expelled())
+    judge(availability, &condition, active.expelled())?;
+    let problems = active.agent.problems();
+    let table = active.agent.table().unwrap_or_default();
+    let unserved = unserved_without_relay(&table, &active.node, &problems.borrow());
+    if unserved.is_empty() {
+        Ok(())
+    } else {
+        Err(unserved)
+    }
 }
 
 /// Problems that do not keep the node from forwarding, for users who read the page.

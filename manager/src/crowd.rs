@@ -65,6 +65,7 @@ pub(crate) fn crowd(count: u32) -> State {
         },
         restart: Default::default(),
         private_ports: false,
+        relayed_targets: Vec::new(),
         moving: false,
         interruption: None,
         may_start_alone: None,

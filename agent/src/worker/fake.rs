@@ -64,6 +64,7 @@ pub(crate) fn task(id: u128, edit: impl FnOnce(&mut Task)) -> Task {
         },
         restart: RestartHistory::default(),
         private_ports: false,
+        relayed_targets: Vec::new(),
         moving: false,
         networks: Vec::new(),
         draining: None,

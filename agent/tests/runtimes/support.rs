@@ -39,6 +39,7 @@ pub(crate) fn with_container(id: u128, container: ContainerSpec) -> Task {
         },
         restart: RestartHistory::default(),
         private_ports: false,
+        relayed_targets: Vec::new(),
         moving: false,
         networks: Vec::new(),
         draining: None,

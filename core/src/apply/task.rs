@@ -84,6 +84,7 @@ fn made(service: &Service, new: &NewTask, change: Change) -> Task {
         },
         restart: new.restart,
         private_ports: false,
+        relayed_targets: Vec::new(),
         interruption: None,
         may_start_alone: None,
         primary_check: None,
@@ -134,6 +135,7 @@ pub(super) fn assign(
     let mut task = task.clone();
     task.networks = networks;
     task.private_ports = rules::private_ports::are_closed(state, node, &task.ports);
+    task.relayed_targets = rules::private_ports::relayed_targets(state, node, &task.ports);
     task.node = Some(node_id.clone());
     task.generic_names = generic_names;
     task.version = change.index;

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use super::state::MEMBERS_PER_SLOT;
 use super::{Violation, ensure};
-use crate::model::{Resources, Service, Task, TaskState, Version};
+use crate::model::{Protocol, Resources, Service, Task, TaskState, Version};
 use crate::scheduler::reserved;
 use crate::state::State;
 
@@ -166,6 +166,21 @@ fn task(old: &Task, new: &Task) -> Result<(), Violation> {
     }
     if old.node.is_some() && old.node != new.node {
         return broken("moved to another node");
+    }
+    if old.node.is_some()
+        && (old.private_ports, &old.relayed_targets) != (new.private_ports, &new.relayed_targets)
+    {
+        return broken("its task ports changed, although a container keeps them");
+    }
+    let mut relayed = new.ports.iter().filter(|port| {
+        port.protocol == Protocol::Tcp && new.relayed_targets.contains(&port.target)
+    });
+    if relayed.any(|port| {
+        port.address.is_none()
+            && !port.options.reads_http()
+            && port.options.terminated_tls().is_none()
+    }) {
+        return broken("a plain port or one with passthrough has lost its task port");
     }
     if old.draining.is_some() && old.draining != new.draining {
         return broken("stopped draining");

@@ -195,7 +195,8 @@ impl PortOptions {
     /// The route as options of `--publish`, each after a comma. Empty without a route.
     #[must_use]
     pub fn route_text(&self) -> String {
-        let Some(route) = self.route.as_ref().filter(|_| !self.is_passthrough()) else {
+        let routes = |route: &&PortRoute| !self.is_passthrough() && !route.only_keeps_task_port();
+        let Some(route) = self.route.as_ref().filter(routes) else {
             return String::new();
         };
         let hosts = route.hosts.join(",");

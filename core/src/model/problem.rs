@@ -173,6 +173,11 @@ pub enum DiskUser {
 }
 
 impl ProblemKind {
+    /// Whether the problem is that this port of another node cannot be connected to.
+    pub(crate) fn is_closed_port(&self, node: &NodeId, port: u16) -> bool {
+        matches!(self, Self::Closed { to, ports, .. } if to.node == *node && ports.contains(&(port, port)))
+    }
+
     /// Whether both are the same problem at different times. Details such as free space may differ.
     #[must_use]
     pub fn is_same(&self, other: &Self) -> bool {

@@ -48,6 +48,15 @@ impl PortRoute {
         self.path.trim_end_matches('/')
     }
 
+    /// Whether it has nothing but `task-port`, which needs no HTTP and means nothing to a balancer.
+    #[must_use]
+    pub fn only_keeps_task_port(&self) -> bool {
+        self.option(RouteOption::TASK_PORT).is_some()
+            && self.option_texts().len() == 1
+            && self.hosts.is_empty()
+            && self.prefix().is_empty()
+    }
+
     pub(super) fn normalize(&mut self) {
         for host in &mut self.hosts {
             *host = PortTls::normal_name(host);
@@ -67,7 +76,8 @@ impl PortRoute {
         if self.option(RouteOption::PASSTHROUGH).is_some() {
             return self.validate_passthrough(tls);
         }
-        if tls.is_some_and(|tls| tls.raw) {
+        self.validate_task_port(tls)?;
+        if tls.is_some_and(|tls| tls.raw) && !self.only_keeps_task_port() {
             return invalid(
                 "a port with raw does not parse HTTP, so it cannot have host, path or other route options: remove \
                  raw (gRPC does not need it)"
@@ -102,6 +112,26 @@ impl PortRoute {
         }
         let names = tls.map_or(&self.hosts, |tls| &tls.names);
         self.validate_options(names).map_err(InvalidSpec)
+    }
+
+    fn validate_task_port(&self, tls: Option<&PortTls>) -> Result<(), InvalidSpec> {
+        if self.option(RouteOption::TASK_PORT).is_none() {
+            return Ok(());
+        }
+        let mut guards = RouteOption::GUARDS.into_iter();
+        if let Some(guard) = guards.find(|guard| self.option(*guard).is_some()) {
+            return invalid(format!(
+                "task-port would let clients bypass {}: remove task-port",
+                guard.key
+            ));
+        }
+        if tls.is_none() {
+            return invalid(
+                "task-port is only for ports with tls= (in Compose: x-tls): remove task-port"
+                    .to_owned(),
+            );
+        }
+        Ok(())
     }
 
     fn validate_passthrough(&self, tls: Option<&PortTls>) -> Result<(), InvalidSpec> {

@@ -82,6 +82,7 @@ rows! {
     TRUST_HEADER: "trust-header", Headers, 4, "Trusts header", "pass this header only from the networks of trust-proxy";
     HTTP1_ONLY: "http1-only", Switch, 4, "HTTP/1 only", "do not offer HTTP/2";
     PASSTHROUGH: "passthrough", Switch, 4, "Passthrough", "let the task terminate TLS for the names of tls=";
+    TASK_PORT: "task-port", Switch, 5, "Task port", "with tls=, reach other hosts unencrypted, by a port that bypasses TLS";
 }
 
 impl RouteOption {

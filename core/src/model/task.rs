@@ -60,6 +60,9 @@ pub struct Task {
     /// Whether its [private ports](crate::private_ports) have no port on its node. Set together with the node.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub private_ports: bool,
+    /// Further TCP targets without a port on its node: such a port would bypass TLS or an inherited guard.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub relayed_targets: Vec<u16>,
     /// [`Service::spec_version`](super::Service::spec_version) when the task was created.
     pub spec_version: Version,
     /// When it was created.
@@ -92,6 +95,9 @@ impl Task {
     /// Whether only the balancer and the relay of its node reach a published target.
     #[must_use]
     pub fn is_private(&self, protocol: Protocol, target: u16) -> bool {
+        if protocol == Protocol::Tcp && self.relayed_targets.contains(&target) {
+            return true;
+        }
         self.private_ports
             && PortSpec::private(&self.ports)
                 .any(|port| (port.protocol, port.target) == (protocol, target))

@@ -1,8 +1,47 @@
-//! Finds the guard that a change removes. `apply` names it in the message of a rollback.
+//! Finds the guards of a name, and the guard that a change removes. `apply` names that one in the message of a rollback.
 
 use crate::model::{PortSpec, RouteOption, ServiceSpec};
 
 const WARNING: &str = "; warning: ";
+
+/// Looks at the routes of the name, of its wildcard and of all names, until one of them has every path.
+pub(crate) fn is_guarded<'a>(
+    ports: &(impl Iterator<Item = &'a PortSpec> + Clone),
+    port: &PortSpec,
+    name: &str,
+    guard: RouteOption,
+) -> bool {
+    let wildcard = name
+        .split_once('.')
+        .map(|(_, domain)| format!("*.{domain}"));
+    for name in [Some(name), wildcard.as_deref(), Some("")]
+        .into_iter()
+        .flatten()
+    {
+        let routes = || {
+            ports
+                .clone()
+                .filter(|route| route.has_number_of(port) && names(route).contains(&name))
+        };
+        if routes().any(|route| route.options.has(guard)) {
+            return true;
+        }
+        if routes().any(|route| route.options.prefix().is_empty()) {
+            break;
+        }
+    }
+    false
+}
+
+/// The route for all names has the empty name.
+pub(crate) fn names(port: &PortSpec) -> Vec<&str> {
+    let names = port.options.names();
+    names
+        .iter()
+        .map(String::as_str)
+        .chain(names.is_empty().then_some(""))
+        .collect()
+}
 
 /// Describes the first guard of `before` whose name or target `after` publishes without it.
 pub(crate) fn lost(before: &ServiceSpec, after: &ServiceSpec) -> Option<String> {

@@ -13,20 +13,28 @@
 //! 2. The agent reserves a number as for any task port, but the engine does not bind it. Relays name the port by it.
 //! 3. The routing table marks the endpoint. Balancers reach it only through their relays, for TCP and for UDP.
 //!
+//! A target behind TLS, or behind the guard of another route, takes the same way ([`Task::relayed_targets`]). But such a
+//! service may have run without relays before, so it loses its task port only if every ready node reaches the relay of
+//! the task's node. Nothing is refused, and only a change of the service's own ports replaces its tasks.
+//!
 //! # Failures
 //!
 //! | event | effect |
 //! |---|---|
 //! | a task was placed before every node was upgraded | it keeps its task port until it is replaced; `doctor` names it |
 //! | a user adds or removes the loopback address | the tasks are replaced: see [`replace_tasks`] |
-//! | a node has no relay, or the relay port is closed | the port stays private, and serves only clients on the task's own host |
+//! | a node has no relay, or the relay port is closed | the port stays private, and serves only clients on the task's own host; see [`unserved_without_relay`] |
+//! | that is so when a task behind TLS starts | the task gets a task port; `doctor` names it, and the cause |
 //! | a node of an earlier version comes back | its balancer finds the task port closed, and tries its relay for TCP |
 //! | the runtime is `process` | the task listens on its node's address; `doctor` names it |
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use crate::model::{Node, PortMode, PortSpec, Protocol, Service, ServiceSpec, Task};
-use crate::rules::private_ports::are_closed;
+use crate::endpoints::{Endpoint, EndpointState, Relay, Table};
+use crate::model::{
+    Node, NodeId, NodeProblem, PortMode, PortSpec, Protocol, Service, ServiceSpec, Task,
+};
+use crate::rules::private_ports::{are_closed, inherits_guard, protected_targets, relayed_targets};
 use crate::state::State;
 
 pub use crate::rules::private_ports::SCHEMA;
@@ -34,16 +42,26 @@ pub use crate::rules::private_ports::SCHEMA;
 /// Makes a change of a service replace its tasks if a port becomes private or public. To `apply`, the address of an
 /// ingress port concerns only the balancers, but a container keeps its task ports for life.
 pub fn replace_tasks(state: &State, service: &Service, spec: &mut ServiceSpec) {
-    let wanted = targets(&spec.ports);
-    if wanted == targets(&service.spec.ports) && service.spec.makes(&spec.task, &spec.ports) {
+    let kinds = |ports: &[PortSpec]| (targets(ports), protected_targets(ports, |_| false));
+    let wanted = kinds(&spec.ports);
+    if wanted == kinds(&service.spec.ports) && service.spec.makes(&spec.task, &spec.ports) {
         return;
     }
+    let would_differ = |ports: &[PortSpec], task: &Task| {
+        let (private, protected) = kinds(&task.ports);
+        // A task without a node has the earlier ports as well.
+        let Some(node) = task.node.as_ref().and_then(|id| state.node(id)) else {
+            return (private, protected) != wanted;
+        };
+        (private != wanted.0 && (task.private_ports || are_closed(state, node, ports)))
+            || (protected != wanted.1
+                && task.relayed_targets != relayed_targets(state, node, ports))
+    };
     // After a failed update, a change may return to tasks of any earlier version.
     let stays_wrong = |spec: &ServiceSpec, task: &Task| {
-        let node = task.node.as_ref().and_then(|id| state.node(id));
-        task.is_live() && spec.makes(&task.spec.with_sources_of(&spec.task), &task.ports) && targets(&task.ports) != wanted
-// A task without a node has the earlier ports as well.
-&& node.is_none_or(|node| task.private_ports || are_closed(state, node, &spec.ports))
+        task.is_live()
+            && spec.makes(&task.spec.with_sources_of(&spec.task), &task.ports)
+            && would_differ(&spec.ports, task)
     };
     while state
         .tasks_of(&service.id)
@@ -56,14 +74,77 @@ pub fn replace_tasks(state: &State, service: &Service, spec: &mut ServiceSpec) {
 /// The task ports of a task on `node` that answer outside clients, although the service's ports are private.
 #[must_use]
 pub fn exposed(spec: &ServiceSpec, task: &Task, node: &Node) -> Vec<(Protocol, u16)> {
+    open_task_ports(&targets(&spec.ports), task, node)
+}
+
+/// The targets that are not private, but whose task ports would bypass TLS or an inherited guard.
+pub(crate) fn protected(state: &State, spec: &ServiceSpec) -> BTreeSet<(Protocol, u16)> {
+    let targets = protected_targets(&spec.ports, |port| inherits_guard(state, port));
+    targets
+        .into_iter()
+        .map(|target| (Protocol::Tcp, target))
+        .collect()
+}
+
+/// Why an external load balancer should avoid a node that lacks the relay: one line for each public port that needs it.
+///
+/// Closed relay ports count only against a node that finds more of them than any other node does, and at least two.
+/// Otherwise the firewall of one host, or one for all, would take all other hosts out together.
+#[must_use]
+pub fn unserved_without_relay(
+    table: &Table,
+    node: &NodeId,
+    problems: &[NodeProblem],
+) -> Vec<String> {
+    let mut closed: BTreeMap<&NodeId, usize> = BTreeMap::new();
+    for found in problems {
+        let is_closed = |relay: &Relay| {
+            found
+                .problem
+                .kind
+                .is_closed_port(&relay.node, relay.address.port())
+        };
+        *closed.entry(&found.at.node).or_default() +=
+            usize::from(table.relays.iter().any(is_closed));
+    }
+    let cause = if table.relays.iter().all(|relay| relay.node != *node) {
+        "this node has no container network"
+    } else if closed.remove(node) > closed.into_values().chain([1]).max() {
+        "this node cannot reach the relay ports of other nodes"
+    } else {
+        return Vec::new();
+    };
+    let needs_relay = |endpoint: &Endpoint| {
+        endpoint.is_private && endpoint.node != *node && endpoint.state == EndpointState::Ready
+    };
+    let public = table
+        .listeners
+        .iter()
+        .filter(|listener| listener.listen.ip.is_none());
+    let relayed = public.filter(|listener| listener.endpoints.iter().any(needs_relay));
+    let mut lines = Vec::from_iter(relayed.map(|listener| {
+        format!(
+            "port {}: tasks of service {} are reachable only through the relay, but {cause}",
+            listener.listen.port, listener.service_name
+        )
+    }));
+    lines.dedup();
+    lines
+}
+
+/// The task ports for these targets that answer outside clients.
+pub(crate) fn open_task_ports(
+    targets: &BTreeSet<(Protocol, u16)>,
+    task: &Task,
+    node: &Node,
+) -> Vec<(Protocol, u16)> {
     if !task.is_live() || node.description.address.is_loopback() {
         return Vec::new();
     }
-    let private = targets(&spec.ports);
     let ports = task.status.ports.iter();
     ports
         .filter(|port| port.mode == PortMode::Ingress)
-        .filter(|port| private.contains(&(port.protocol, port.target)))
+        .filter(|port| targets.contains(&(port.protocol, port.target)))
         .filter(|port| !task.is_private(port.protocol, port.target))
         .map(|port| (port.protocol, port.host))
         .collect()
@@ -73,6 +154,9 @@ fn targets(ports: &[PortSpec]) -> BTreeSet<(Protocol, u16)> {
     let private = PortSpec::private(ports);
     private.map(|port| (port.protocol, port.target)).collect()
 }
+
+#[cfg(test)]
+mod relay_tests;
 
 #[cfg(test)]
 mod tests {

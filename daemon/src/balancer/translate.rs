@@ -67,7 +67,8 @@ fn listener(
         forward: _,
     } = &listener.options;
     let cookie = listener.policy == LbPolicy::Cookie && listener.options.reads_http();
-    let route = route.as_ref().map(|it| self::route(it, passwords));
+    let route = route.as_ref().filter(|route| !route.only_keeps_task_port());
+    let route = route.map(|route| self::route(route, passwords));
     let route = route.or_else(|| cookie.then(table::Route::default));
     let endpoints = listener.endpoints.iter().map(|endpoint| Endpoint {
         id: endpoint.task.to_string(),

@@ -3515,6 +3515,8 @@ pub struct Task {
     /// Ports that are published only on a loopback address have no task port.
     #[prost(bool, tag = "120")]
     pub private_ports: bool,
+    #[prost(uint32, repeated, tag = "670")]
+    pub relayed_targets: ::prost::alloc::vec::Vec<u32>,
     /// By the name of the volume.
     #[prost(btree_map = "string, string", tag = "100")]
     pub volume_identities: ::prost::alloc::collections::BTreeMap<

@@ -147,6 +147,7 @@ services:
       - {target: 82, published: 8098, x-trust-proxy: 10.0.0.0/8, x-trust-header: X-Forwarded-User, x-http1-only: true}
       - {target: 83, published: 8096, x-tls: own.test, x-passthrough: true}
       - {target: 83, published: 8097, x-tls: {names: own.test, passthrough: true}}
+      - {target: 84, published: 8099, x-tls: direct.test, x-task-port: true}
     x-check-http: 80/up
     x-check-host: api.test
     x-check-interval: 3s

@@ -93,9 +93,11 @@ pub fn all(state: &State, now: Timestamp) -> Vec<Finding> {
         found.extend(requests::find(service));
         found.extend(requests::avoided(state, service));
         found.extend(ports::private(state, service));
+        found.extend(ports::bypassing(state, service));
         found.extend(inner_volumes::find(state, service));
         found.extend(data::unchecked_dumps(service));
     }
+    found.extend(ports::public_metrics(state));
     found.extend(data::find(state, now));
     found.extend(aws::find(state, now));
     let names = certificates::wanted(state).into_iter();

@@ -5,8 +5,9 @@ use std::net::SocketAddr;
 
 use super::FindingLevel::{Problem, Warning};
 use super::{Finding, counted};
-use crate::model::{Node, NodeState, Reach, RuntimeKind, Service, Task, Timestamp};
-use crate::private_ports::{self, exposed};
+use crate::model::{Node, NodeState, Reach, RuntimeKind, Service, Task, Timestamp, is_public};
+use crate::private_ports::{self, exposed, open_task_ports};
+use crate::rules::private_ports::{RelayObstacle, inherits_guard, relay_obstacle};
 use crate::state::State;
 
 /// A range of closed ports has one cause.
@@ -51,9 +52,15 @@ pub(super) fn closed(state: &State, service: &Service, now: Timestamp) -> Vec<Fi
 /// Containers whose ports are private or guarded, but answer other clients.
 pub(super) fn private(state: &State, service: &Service) -> Vec<Finding> {
     let name = &service.spec.name;
-    let how = match service.spec.ports.iter().any(|it| it.options.is_guarded()) {
-        true => "with basic-auth or an IP allowlist",
-        false => "on a loopback address",
+    let how = if service
+        .spec
+        .ports
+        .iter()
+        .any(|port| port.options.is_guarded())
+    {
+        "with basic-auth or an IP allowlist"
+    } else {
+        "on a loopback address"
     };
     let own = || state.tasks_of(&service.id);
     let up = || {
@@ -100,20 +107,109 @@ pub(super) fn private(state: &State, service: &Service) -> Vec<Finding> {
                 .map(|(found, remedy)| Warning.of("private", found.to_owned(), remedy)),
         );
     }
-    let without_relay = up().filter(|node| node.description.relay_port == 0);
-    let hosts: Vec<&str> = without_relay
-        .map(|it| it.description.hostname.as_str())
-        .collect();
-    if up().count() > 1 && !hosts.is_empty() && own().any(|it| it.is_live() && it.private_ports) {
+    findings.extend(without_relay(state, service));
+    findings
+}
+
+fn without_relay(state: &State, service: &Service) -> Option<Finding> {
+    let mut live = state.tasks_of(&service.id).filter(|task| task.is_live());
+    live.find(|task| task.private_ports || !task.relayed_targets.is_empty())?;
+    let up = || {
+        state
+            .nodes()
+            .filter(|node| node.status.state != NodeState::Down)
+    };
+    let lacking = up().filter(|node| node.description.relay_port == 0);
+    let hosts = Vec::from_iter(lacking.map(|node| node.description.hostname.as_str()));
+    (up().count() > 1 && !hosts.is_empty()).then(|| {
         let found = format!(
-            "the ports of service {name} {how} do not work between {} and other hosts",
+            "the ports of service {} with TLS, a guard or a loopback address do not work between {} and other hosts",
+            service.spec.name,
             hosts.join(", ")
         );
-        let remedy = "these ports need the container network, which is not running on the listed hosts: \
-             to find the cause, on those hosts run `swarmlet doctor`";
-        findings.push(Warning.of("private", found, remedy));
+        let remedy = "these ports need the container network, which is not running on the listed hosts; the health \
+            page of a host fails while a public port needs it: to find the cause, on those hosts run `swarmlet doctor`";
+        Warning.of("private", found, remedy)
+    })
+}
+
+/// The task ports that bypass TLS or an inherited guard, in one finding for each remedy.
+pub(super) fn bypassing(state: &State, service: &Service) -> Vec<Finding> {
+    let (name, targets) = (
+        &service.spec.name,
+        private_ports::protected(state, &service.spec),
+    );
+    let mut by_remedy: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    let placed = state
+        .tasks_of(&service.id)
+        .filter_map(|task| Some((task, node_of(state, task)?)));
+    for (task, node) in placed {
+        for (_, port) in open_task_ports(&targets, task, node) {
+            let address = SocketAddr::new(node.description.address, port);
+            by_remedy
+                .entry(way_to_close(state, service, task, node))
+                .or_default()
+                .push(address.to_string());
+        }
     }
-    findings
+    let mut ports = service
+        .spec
+        .ports
+        .iter()
+        .filter(|port| targets.contains(&(port.protocol, port.target)));
+    let bypassed = if ports.any(|port| inherits_guard(state, port)) {
+        "the password or IP allowlist"
+    } else {
+        "TLS"
+    };
+    let finding = |(remedy, mut addresses): (String, Vec<String>)| {
+        addresses.sort();
+        let found = format!(
+            "clients can bypass {bypassed} of service {name} at {}",
+            addresses.join(", ")
+        );
+        Warning.of("private", found, &remedy)
+    };
+    by_remedy.into_iter().map(finding).collect()
+}
+
+fn way_to_close(state: &State, service: &Service, task: &Task, home: &Node) -> String {
+    let name = &service.spec.name;
+    let replace = format!("replace its tasks with `swarmlet service update --force {name}`");
+    match relay_obstacle(state, home) {
+        Some(RelayObstacle::ProcessRuntime) => {
+            "close the task ports to other clients with a firewall".to_owned()
+        }
+        Some(RelayObstacle::OlderVersion) => format!("upgrade all nodes, then {replace}"),
+        Some(RelayObstacle::NoRelay(node)) => format!(
+            "node {} has no container network: fix that, then {replace}",
+            node.description.hostname
+        ),
+        Some(RelayObstacle::ClosedFor(node)) => format!(
+            "open TCP port {} between {} and the other nodes, then {replace}",
+            home.description.relay_port, node.description.hostname
+        ),
+        None if service.is_outdated(task) => {
+            format!("wait for its update to finish; see `swarmlet service ps {name}`")
+        }
+        None => replace,
+    }
+}
+
+/// Clusters of version 0.4 and earlier have no limit on the readers of metrics.
+pub(super) fn public_metrics(state: &State) -> Option<Finding> {
+    state
+        .cluster()
+        .filter(|cluster| cluster.spec.metrics_allow.is_none())?;
+    let public = state
+        .nodes()
+        .filter(|node| is_public(node.description.address));
+    let hosts = Vec::from_iter(public.map(|node| node.description.hostname.as_str()));
+    (!hosts.is_empty()).then(|| {
+        let found = format!("any client can read the metrics at the public address of {}", hosts.join(", "));
+        let remedy = "run `swarmlet cluster update --metrics-allow none`, or name the networks of your monitoring instead of none";
+        Warning.of("metrics", found, remedy)
+    })
 }
 
 fn node_of<'a>(state: &'a State, task: &Task) -> Option<&'a Node> {

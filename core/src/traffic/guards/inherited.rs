@@ -2,6 +2,7 @@
 
 use super::guarded;
 use crate::model::{PortSpec, RouteOption, Service, ServiceSpec};
+use crate::rules::guards::{is_guarded, names};
 
 type Loss<'a> = (&'a ServiceSpec, &'a PortSpec, RouteOption);
 
@@ -148,45 +149,6 @@ pub(crate) fn relies_on(port: &PortSpec, owner: &PortSpec, others: &[&PortSpec])
             is_guarded(&with, port, name, guard) && !is_guarded(&without, port, name, guard)
         })
     })
-}
-
-/// Looks at the routes of the name, of its wildcard and of all names, until one of them has every path.
-fn is_guarded<'a>(
-    ports: &(impl Iterator<Item = &'a PortSpec> + Clone),
-    port: &PortSpec,
-    name: &str,
-    guard: RouteOption,
-) -> bool {
-    let wildcard = name
-        .split_once('.')
-        .map(|(_, domain)| format!("*.{domain}"));
-    for name in [Some(name), wildcard.as_deref(), Some("")]
-        .into_iter()
-        .flatten()
-    {
-        let routes = || {
-            ports
-                .clone()
-                .filter(|it| it.has_number_of(port) && names(it).contains(&name))
-        };
-        if routes().any(|it| it.options.has(guard)) {
-            return true;
-        }
-        if routes().any(|it| it.options.prefix().is_empty()) {
-            break;
-        }
-    }
-    false
-}
-
-/// The route for all names has the empty name.
-fn names(port: &PortSpec) -> Vec<&str> {
-    let names = port.options.names();
-    names
-        .iter()
-        .map(String::as_str)
-        .chain(names.is_empty().then_some(""))
-        .collect()
 }
 
 fn ports<'a>(specs: &[&'a ServiceSpec]) -> impl Iterator<Item = &'a PortSpec> + Clone {

@@ -288,8 +288,8 @@ fn unguarded_port(spec: &ServiceSpec) -> Option<String> {
         Some((port, open))
     })?;
     Some(format!(
-        "port {} of service {} has basic-auth or an IP allowlist, but port {} leads to the same target unprotected, \
-         and keeps the tasks directly reachable: protect the second port too, or remove it",
+        "port {} of service {} has basic-auth or an IP allowlist, but port {} leads to the same target unprotected: \
+         protect the second port too, or remove it",
         port.describe(),
         spec.name,
         open.describe()
@@ -304,7 +304,7 @@ fn unguarded_route(owner: &ServiceSpec, other: &ServiceSpec) -> Option<String> {
     })?;
     Some(format!(
         "the password or IP allowlist of service {} also protects port {} of service {}, but only while it exists, \
-         and not for other host names or direct connections to the tasks: set the same option on that port",
+         and not for other host names or direct connections to the tasks that started before it: set the same option on that port",
         owner.name,
         open.describe(),
         other.name

@@ -360,6 +360,7 @@ pub(crate) fn task() -> impl Strategy<Value = Task> {
             status,
             restart,
             private_ports: slot % 2 == 0,
+            relayed_targets: Vec::from_iter((slot % 3 == 0).then_some(slot as u16)),
             moving,
             draining,
         }
