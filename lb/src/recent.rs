@@ -72,9 +72,10 @@ impl Buffers {
             path,
             service,
             endpoint,
+            reason,
             ..
         } = &mut *record;
-        [method, host, path, service, endpoint]
+        [method, host, path, service, endpoint, reason]
             .into_iter()
             .for_each(String::clear);
         record

@@ -24,6 +24,7 @@ pub(crate) struct RequestRow {
     service: String,
     #[serde(rename = "TaskID")]
     task: String,
+    reason: String,
 }
 
 impl RequestRow {
@@ -39,6 +40,7 @@ impl RequestRow {
             has_failed: failed,
             service,
             endpoint: task,
+            reason,
         } = request;
         Self {
             time: Timestamp(at_ns / 1_000_000),
@@ -52,6 +54,7 @@ impl RequestRow {
             latency_us,
             service,
             task,
+            reason,
         }
     }
 }
@@ -80,10 +83,12 @@ impl fmt::Display for RequestRow {
             (_, "") => write!(f, " -> {service}, no task"),
             _ => write!(f, " -> {service} {task:.12}"),
         }?;
-        f.write_str(if self.failed && *status < 500 {
-            " (failed)"
-        } else {
-            ""
-        })
+        if self.failed && *status < 500 {
+            f.write_str(" (failed)")?;
+        }
+        if !self.reason.is_empty() {
+            write!(f, " - {}", self.reason)?;
+        }
+        Ok(())
     }
 }

@@ -76,8 +76,9 @@ pub(super) fn list(view: &View<'_>, failed: &Result<FailedRequests>) -> Markup {
             tr {
                 td { (view.ago(Timestamp(request.at_ns / 1_000_000))) }
                 td.bad { (request.status) }
-                td.wide { (request.method) " " (request.host) (request.path) }
+                td.wide { (request.method) " " (request.host) (request.path) small { (request.reason) } }
                 td { @if !request.service.is_empty() { a href={ "services/" (request.service) } { (request.service) } } }
+                td { (task_name(view, &request.endpoint)) }
                 td { (short_time(request.latency_us)) }
                 td { (host) }
             }
@@ -85,7 +86,18 @@ pub(super) fn list(view: &View<'_>, failed: &Result<FailedRequests>) -> Markup {
     };
     let if_empty = "No request has failed recently. Only ports with a host name, a path or TLS record their requests.";
     html! {
-        (table(&["Time", "Status", "Request", "Service", "Latency", "Received by"], &rows, if_empty))
+        (table(&["Time", "Status", "Request", "Service", "Task", "Latency", "Received by"], &rows, if_empty))
         @for warning in &failed.warnings { p.quiet { "Some requests are missing: " (warning) } }
     }
+}
+
+/// The short identifier tells a task from its successors in the same slot.
+fn task_name(view: &View<'_>, id: &str) -> Markup {
+    let task = view
+        .data
+        .lists
+        .tasks
+        .iter()
+        .find(|task| task.id.as_str() == id);
+    html! { @if let Some(task) = task { (task.name()) } small { (format!("{id:.12}")) } }
 }

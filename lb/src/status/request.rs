@@ -28,8 +28,10 @@ pub struct RecentRequest {
     pub has_failed: bool,
     /// Empty if no route matched.
     pub service: String,
-    /// Empty if the balancer has answered.
+    /// The last endpoint that was tried; empty if there was none.
     pub endpoint: String,
+    /// Why the request has failed, or why the balancer has refused it. For people only.
+    pub reason: String,
 }
 
 /// Selects [`RecentRequest`]s.
