@@ -1,11 +1,12 @@
 //! The bodies of the fuzz targets: the state machine of a connection, PROXY
-//! headers, routes, and the frames of the control socket. Each function panics if an
+//! headers, HTTP messages, routes, and the frames of the control socket. Each function panics if an
 //! invariant is violated.
 //!
 //! `fuzz` has a target for each function, for cargo-fuzz. The tests here run the
 //! same functions on the collected inputs (`fuzz/seeds`) and on random changes of
 //! them.
 
+mod messages;
 mod routes;
 
 use std::{net::IpAddr, sync::Arc};
@@ -14,7 +15,7 @@ use bytes::BytesMut;
 use serde::{Serialize, de::DeserializeOwned};
 use tokio_util::codec::Decoder;
 
-pub use self::routes::request_routes;
+pub use self::{messages::http_messages, routes::request_routes};
 use crate::{
     connection::{
         ConnectFailure, Connection, Event, Finding, Side,

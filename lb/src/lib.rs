@@ -22,6 +22,7 @@
 //! * `engine`: the data path, threads that run these state machines on real sockets; another
 //!   engine can replace it without changes to the rest;
 //! * `https`: ports that end TLS or have routes, on separate threads; `route`: which listener gets a request;
+//! * `framing`: the messages of HTTP, as pure state machines;
 //! * `udp`: ports for datagrams, on another thread;
 //! * `syscall`: the engine's system calls, in which tests can inject faults;
 //! * [`proxy`]: the PROXY protocol, which carries the client's address;
@@ -78,6 +79,8 @@ mod engine;
 mod event;
 #[cfg(target_os = "linux")]
 mod extension;
+#[cfg(target_os = "linux")]
+mod framing;
 #[cfg(any(test, fuzzing))]
 pub mod fuzzing;
 #[cfg(target_os = "linux")]

@@ -1,18 +1,9 @@
 //! The fuzz target for routes.
 
-use crate::route::{Escaper, Routes, is_prefix, resolve, strip};
+use crate::route::{Routes, is_prefix, resolve, strip};
 
-/// Reads the bytes as the stream of a client, and as words: a host, a path, and prefixes of routes.
+/// Reads the bytes as words: a host, a path, and prefixes of routes.
 pub fn request_routes(data: &[u8]) {
-    let escaped = |piece: usize| -> Vec<u8> {
-        let mut escaper = Escaper::default();
-        let escape = |bytes: &[u8]| escaper.escape(bytes).unwrap_or_else(|| bytes.to_vec());
-        data.chunks(piece).flat_map(escape).collect()
-    };
-    let whole = escaped(usize::MAX);
-    assert_eq!(whole, escaped(1), "the size of reads matters");
-    assert_eq!(Escaper::default().escape(&whole), None, "escaped twice");
-
     let text = String::from_utf8_lossy(data);
     let mut words = text.split(' ');
     let (Some(host), Some(path)) = (words.next(), words.next()) else {

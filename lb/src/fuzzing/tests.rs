@@ -105,6 +105,11 @@ fn routes_of_requests() {
     check("request_routes", request_routes);
 }
 
+#[test]
+fn messages_of_http() {
+    check("http_messages", http_messages);
+}
+
 /// Seeds that nobody understands would lead nowhere.
 #[test]
 fn seeds_are_understood() {
