@@ -6,6 +6,10 @@
 use std::{net::SocketAddr, os::fd::OwnedFd, sync::Arc};
 
 use futures_util::future::BoxFuture;
+use tokio::{
+    io::{AsyncRead, AsyncWrite},
+    net::TcpStream,
+};
 
 /// Why a connect to an endpoint failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -24,6 +28,21 @@ pub enum Failure {
 /// The result of [`Extension::connect`]: a connected, non-blocking TCP socket.
 pub type Connecting = BoxFuture<'static, Result<OwnedFd, Failure>>;
 
+/// The result of [`Extension::open`].
+pub type Opening = BoxFuture<'static, Result<Box<dyn Transport>, Failure>>;
+
+/// A connection that one of the balancer's threads reads and writes. Dropping it resets the connection.
+pub trait Transport: AsyncRead + AsyncWrite + Send + Unpin {
+    /// The socket that carries it, for questions to the kernel.
+    fn socket(&self) -> &TcpStream;
+
+    /// Whether there is nothing to read, not even the end.
+    fn is_silent(&self) -> bool;
+
+    /// Lets the drop end the connection without a reset.
+    fn close_in_order(&mut self);
+}
+
 /// Code that shares the balancer's process.
 pub trait Extension: Send + Sync + 'static {
     /// Uses this data from now on. There is no error: an extension keeps what it has and reports
@@ -37,6 +56,12 @@ pub trait Extension: Send + Sync + 'static {
     /// can be repeated with another endpoint. The extension limits the time of each connect. It ends an
     /// attempt whose future is dropped.
     fn connect(&self, host: &str, endpoint: &str, address: SocketAddr) -> Option<Connecting>;
+
+    /// Like [`Extension::connect`], but the bytes pass no further socket or thread. The connection belongs to the runtime
+    /// that polls the future. After `None`, the balancer tries `connect`.
+    fn open(&self, _host: &str, _endpoint: &str, _address: SocketAddr) -> Option<Opening> {
+        None
+    }
 
     /// An address of this machine that passes datagrams to a private endpoint, and returns its answers to each
     /// sender. Returns `None` if the extension cannot reach the host.

@@ -14,6 +14,10 @@
 //! them, at most one per core. Each has its own tokio runtime and its own kept connections to endpoints. Each request
 //! chooses an endpoint with the same policies, health and retries as a plain connection.
 //!
+//! One task carries a request from its client to its endpoint and back (`transfer.rs`): that of the connection in
+//! HTTP/1.1, and that of the stream in HTTP/2. All rules work on the heads of `../framing.rs`, whichever version the two
+//! ends speak (`peer.rs`).
+//!
 //! # Invariants
 //!
 //! - A request holds a lease; a kept connection does not. A drain therefore waits for requests and tunnels only.
@@ -42,29 +46,31 @@
 
 mod admission;
 mod backlog;
-mod body;
 mod cache;
 mod certificates;
 mod client;
 mod cookie;
+mod corked;
 mod dial;
-mod escaped;
 mod exchange;
 mod forward;
 mod forwarded;
 mod grpc;
 mod handshake;
 mod headers;
+mod hello;
+mod http1;
+mod http2;
 mod location;
 mod login;
 mod names;
+mod peer;
 mod pool;
 mod refusal;
 mod seldom;
-mod sender;
 mod session;
-mod spelling;
 mod target;
+mod transfer;
 mod tunnel;
 mod upstream;
 mod wire;

@@ -136,7 +136,7 @@ pub use self::{connection::Finding, tcp_info::TcpInfoReader};
 #[cfg(target_os = "linux")]
 pub use event::Event;
 #[cfg(target_os = "linux")]
-pub use extension::{Connecting, Extension};
+pub use extension::{Connecting, Extension, Opening, Transport};
 #[cfg(target_os = "linux")]
 pub use run::{Config, Error, run, run_with};
 #[cfg(target_os = "linux")]

@@ -1,7 +1,7 @@
 //! Finds the route of an HTTP request by its host name and its path. Pure.
 //!
 //! ```text
-//! bytes --> escape --> hyper --> resolve --> Routes::find --> strip --> endpoint
+//! bytes --> framing --> resolve --> Routes::find --> strip --> endpoint
 //! ```
 //!
 //! Of the routes that match, one with the exact name wins over one with a wildcard, and that over
@@ -24,17 +24,13 @@
 //! | a table changes the routes | the next request of each connection uses them |
 //! | two listeners have the same name and path | the table is refused, and the earlier one stays |
 
-mod escape;
 mod path;
 
 use std::{borrow::Cow, collections::HashMap};
 
 pub(crate) use self::path::is_prefix;
 #[cfg(target_os = "linux")]
-pub(crate) use self::{
-    escape::Escaper,
-    path::{resolve, strip},
-};
+pub(crate) use self::path::{resolve, strip};
 
 /// Values by host name and prefix.
 pub(crate) struct Routes<T> {
@@ -100,7 +96,10 @@ impl<T: Clone> Routes<T> {
         if name.bytes().any(|byte| byte.is_ascii_uppercase()) {
             name.to_mut().make_ascii_lowercase();
         }
-        let parts = name.split_once('.').filter(|(label, _)| !label.is_empty());
+        let parts = (!self.wildcards.is_empty())
+            .then(|| name.split_once('.'))
+            .flatten()
+            .filter(|(label, _)| !label.is_empty());
         [
             self.exact.get(&*name),
             parts.and_then(|(_, parent)| self.wildcards.get(parent)),

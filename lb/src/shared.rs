@@ -17,7 +17,7 @@ use crate::{
     access::{AccessLog, Log},
     budget::Budget,
     event::Hub,
-    extension::{Connecting, Extension},
+    extension::{Connecting, Extension, Opening},
     port::{Endpoint, Splits},
     recent::Recent,
     room::Room,
@@ -165,6 +165,19 @@ impl Shared {
         }
         let host = endpoint.bypassed_host()?;
         self.bypass(&host.id, &endpoint.id, endpoint.address)
+    }
+
+    /// The shorter way for the threads of HTTPS. After `None`, continue with [`Shared::bypass_for`].
+    pub(crate) fn opening_for(&self, endpoint: &Endpoint) -> Option<Opening> {
+        let host = if endpoint.is_private() {
+            endpoint.host()
+        } else {
+            endpoint.bypassed_host()
+        }?;
+        self.extension
+            .get()?
+            .upgrade()?
+            .open(&host.id, &endpoint.id, endpoint.address)
     }
 
     /// Connects to an endpoint through the extension. Returns `None` if this is not possible.

@@ -6,20 +6,16 @@
 use std::{net::IpAddr, sync::Arc};
 
 use base64::{Engine, prelude::BASE64_STANDARD};
-use hyper::{
-    HeaderMap, Method, Version,
-    header::{ACCEPT, AUTHORIZATION},
-    http::{request, uri::Authority},
-};
+use hyper::{Method, Version, http::uri::Authority};
 
 use super::{
-    Front, forwarded,
-    headers::{self, elements},
+    Front, forwarded, headers,
     refusal::Refusal,
     session::Session,
     target::{Route, Target},
 };
 use crate::{
+    framing::{Fields, Name, RequestHead},
     route::resolve,
     table::{self, Credential},
 };
@@ -29,13 +25,15 @@ pub(super) enum Admission {
     Forward(Arc<Route>, bool),
     /// To this location.
     Redirect(String),
+    /// With the answer to an HTTP-01 challenge.
+    Challenge(String),
 }
 
 /// A request, and how it has arrived.
 struct Arrival<'a> {
     session: &'a Session,
     host: &'a Authority,
-    head: &'a mut request::Parts,
+    head: &'a mut RequestHead,
     is_guarded: bool,
 }
 
@@ -47,7 +45,7 @@ pub(super) fn has_name_rules(route: &table::Route) -> bool {
 pub(super) fn admit(
     session: &Session,
     host: &Authority,
-    head: &mut request::Parts,
+    head: &mut RequestHead,
     found: impl FnOnce(&Route),
 ) -> Result<Admission, Refusal> {
     // The port may have changed its kind since the client connected.
@@ -56,6 +54,9 @@ pub(super) fn admit(
         .as_deref()
         .filter(|front| front.is_tls == session.client.is_tls);
     let mut front = front.ok_or(Refusal::Misdirected)?;
+    if let Some(answer) = challenge(front, host, head) {
+        return Ok(Admission::Challenge(answer));
+    }
     let mut arrival = Arrival {
         session,
         host,
@@ -112,7 +113,7 @@ impl Arrival<'_> {
     /// The route with TLS, if a proxy that it trusts has ended TLS for this request. A redirect would loop.
     fn secure_route<'f>(&self, front: &'f Front, path: &str) -> Option<&'f Arc<Route>> {
         let route = front.routes.find(self.host.host(), path)?.route()?;
-        (route.trusts(self.peer()) && forwarded::is_https(&self.head.headers)?).then_some(route)
+        (route.trusts(self.peer()) && forwarded::is_https(&self.head.fields)?).then_some(route)
     }
 
     /// The redirect comes before the password, because a browser asks for the password again at each name.
@@ -124,7 +125,7 @@ impl Arrival<'_> {
         let name = self.host.host();
         let others = front.routes.reachable(name).filter_map(Target::route);
         let routes = || std::iter::once(own).chain(others.clone());
-        let headers = &self.head.headers;
+        let headers = &self.head.fields;
         if let Some((route, allowed)) =
             routes().find_map(|it| Some((it, it.settings.allow.as_ref()?)))
         {
@@ -150,7 +151,7 @@ impl Arrival<'_> {
                 return Err(Refusal::Unauthorized);
             }
             // The application might log the password, or refuse a user that it does not know.
-            self.head.headers.remove(AUTHORIZATION);
+            self.head.fields.remove(Name::Authorization);
             self.is_guarded = true;
         }
         Ok(None)
@@ -166,21 +167,38 @@ impl Arrival<'_> {
     }
 }
 
+/// Other tokens belong to the application, which may order certificates itself.
+fn challenge(front: &Front, host: &Authority, head: &RequestHead) -> Option<String> {
+    let token = head
+        .uri
+        .path()
+        .strip_prefix("/.well-known/acme-challenge/")?;
+    let certificates = front.https.certificates.load();
+    let answer = certificates.http_challenges.find(headers::name(host))?;
+    let is_read = [Method::GET, Method::HEAD].contains(&head.method);
+    (is_read && answer.split_once('.')?.0 == token).then(|| answer.clone())
+}
+
 /// Sends a browser from `/app` to `/app/`, where relative links work. Clients of an API may not follow redirects.
-fn directory(route: &Route, head: &request::Parts) -> Option<String> {
+fn directory(route: &Route, head: &RequestHead) -> Option<String> {
     let prefix = &route.settings.path;
     let is_page = route.stripped.is_some()
         && head.uri.path() == prefix
         && [Method::GET, Method::HEAD].contains(&head.method)
-        && elements(&head.headers, ACCEPT).any(|kind| kind.starts_with(b"text/html"));
+        && head
+            .fields
+            .elements(Name::Accept)
+            .any(|kind| kind.starts_with(b"text/html"));
     is_page.then(|| match head.uri.query() {
         Some(query) => format!("{prefix}/?{query}"),
         None => format!("{prefix}/"),
     })
 }
 
-fn credential(headers: &HeaderMap) -> Option<Credential> {
-    let (scheme, encoded) = headers.get(AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
+fn credential(headers: &Fields) -> Option<Credential> {
+    let (scheme, encoded) = str::from_utf8(headers.get(Name::Authorization)?)
+        .ok()?
+        .split_once(' ')?;
     let pair = BASE64_STANDARD.decode(encoded.trim()).ok()?;
     scheme
         .eq_ignore_ascii_case("basic")

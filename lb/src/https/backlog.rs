@@ -1,6 +1,6 @@
 //! Counts in the memory budget what an HTTP/2 client has uploaded, and endpoints have not taken yet.
 //!
-//! The connection's window has room for many stalled uploads, so that they block no other stream. hyper does not say how
+//! The connection's window has room for many stalled uploads, so that they block no other stream. h2 does not say how
 //! much of it is filled. The estimate is what has arrived and was not passed on, at most a window for each stalled upload.
 
 use std::sync::{Arc, Mutex};
@@ -58,7 +58,7 @@ impl Backlog {
 }
 
 impl Entry {
-    /// The length of the part that was passed on; `None` if hyper had no part.
+    /// The length of the part that was passed on; `None` if h2 had no part.
     pub(super) fn note_taken(&mut self, len: Option<usize>) {
         let mut state = lock(&self.backlog.0);
         state.stalled -= usize::from(self.is_stalled);

@@ -11,11 +11,12 @@ use rustls::{
 use super::names::Names;
 use crate::table::{Certificate, Table};
 
-/// Everything that handshakes can show.
+/// Everything that handshakes can show, and the key authorizations for HTTP-01.
 #[derive(Default)]
 pub(super) struct Certificates {
     pub(super) regular: Store,
     pub(super) challenges: Store,
+    pub(super) http_challenges: Names<String>,
 }
 
 /// Certificates of one kind.
@@ -44,7 +45,12 @@ pub(crate) enum Flaw {
 
 impl Certificates {
     pub(super) fn updated(&self, table: &Table) -> Self {
+        let mut http_challenges = Names::default();
+        for (name, answer) in &table.http_challenges {
+            http_challenges.insert(std::slice::from_ref(name), answer);
+        }
         Self {
+            http_challenges,
             regular: self.regular.updated(&table.certificates, check),
             // The check refuses the critical extension of a challenge.
             challenges: self.challenges.updated(&table.challenges, parse),

@@ -96,7 +96,7 @@ pub(super) fn spawn(
     worker.runtime.spawn(async move {
         match TcpStream::from_std(socket) {
             Ok(socket) => {
-                let end = client.serve(front, Wire::new(socket)).await;
+                let end = client.serve(front, Wire::new(Box::new(socket))).await;
                 client.log(|entry| entry.note_end(end));
             }
             Err(error) => tracing::warn!(%error, "cannot register a client, resetting it"),

@@ -1,11 +1,7 @@
 //! The cookie of sticky sessions. Pure.
 
-use hyper::{
-    HeaderMap,
-    header::{COOKIE, HeaderValue},
-};
-
 use crate::{
+    framing::{Fields, Name},
     port::{Affinity, Visitor},
     select::hash,
 };
@@ -28,18 +24,16 @@ impl Cookie {
     }
 
     /// The first valid value in the headers of a request.
-    pub(super) fn read(&self, headers: &HeaderMap) -> Option<Affinity> {
-        let lines = headers.get_all(COOKIE).into_iter();
-        let mut pairs = lines.flat_map(|line| line.as_bytes().split(|byte| *byte == b';'));
+    pub(super) fn read(&self, headers: &Fields) -> Option<Affinity> {
+        let lines = headers.all(Name::Cookie);
+        let mut pairs = lines.flat_map(|line| line.split(|byte| *byte == b';'));
         pairs.find_map(|pair| parse(pair.trim_ascii().strip_prefix(self.name.as_bytes())?))
     }
 
     /// The value of `Set-Cookie`.
-    pub(super) fn write(&self, Affinity { endpoint, visitor }: Affinity) -> HeaderValue {
+    pub(super) fn write(&self, Affinity { endpoint, visitor }: Affinity) -> String {
         let (Self { name, attributes }, Visitor { cohort, round }) = (self, visitor);
-        let text =
-            format!("{name}{endpoint:016x}{cohort:02x}{round:04x}; Path=/; HttpOnly; {attributes}");
-        text.try_into().expect("all parts are printable ASCII")
+        format!("{name}{endpoint:016x}{cohort:02x}{round:04x}; Path=/; HttpOnly; {attributes}")
     }
 }
 
@@ -64,7 +58,7 @@ mod tests {
     use super::*;
 
     fn read(cookie: &Cookie, lines: &str) -> Option<Affinity> {
-        let line = |text: &str| (COOKIE, HeaderValue::from_bytes(text.as_bytes()).unwrap());
+        let line = |text| (Name::Cookie, text);
         cookie.read(&lines.lines().map(line).collect())
     }
 
@@ -78,7 +72,7 @@ mod tests {
             let ([own, _], [foreign, _]) = (Cookie::pair("web"), Cookie::pair("api"));
             let affinity = Affinity { endpoint, visitor: Visitor { cohort, round } };
             let written = own.write(affinity);
-            let pair = written.to_str().unwrap().split(';').next().unwrap();
+            let pair = written.split(';').next().unwrap();
             let lines = [&others, &own.name, pair, &others].join(&separator);
             prop_assert_eq!(read(&own, &lines), Some(affinity));
             prop_assert_eq!(read(&foreign, &lines), None);

@@ -2,13 +2,13 @@
 
 use std::{net::IpAddr, sync::Arc};
 
-use tokio::io::AsyncWriteExt;
+use tokio::{io::AsyncWriteExt, net::TcpStream, time::timeout};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::{refusal::Refusal, wire::Wire};
 use crate::{
     connection::MAX_TRIES,
-    extension::{Connecting, Failure},
+    extension::{Connecting, Failure, Opening, Transport},
     health::Outcome,
     port::{Affinity, Lease, Port, Presence, Wait},
     probe::{self, Way},
@@ -96,12 +96,20 @@ impl<'a> Dial<'a> {
     /// Connects and records the outcome. After `None`, choose again.
     pub(super) async fn connect(&mut self, lease: &Lease) -> Option<Wire> {
         let key = lease.endpoint().key;
-        let bypass = self.shared.bypass_for(lease.endpoint());
-        let way = bypass.as_ref().map_or(Way::Direct, |_| Way::Other);
+        let opening = self.shared.opening_for(lease.endpoint());
+        let bypass = opening
+            .is_none()
+            .then(|| self.shared.bypass_for(lease.endpoint()))
+            .flatten();
+        let way = if opening.is_some() || bypass.is_some() {
+            Way::Other
+        } else {
+            Way::Direct
+        };
         let opened = tokio::select! {
             biased;
             () = lease.endpoint().fence.until_raised() => Err(Failure::Local.into()),
-            opened = self.open(lease, bypass) => opened,
+            opened = self.open(lease, opening, bypass) => opened,
         };
         match opened {
             Ok(wire) => {
@@ -122,9 +130,34 @@ impl<'a> Dial<'a> {
         }
     }
 
-    async fn open(&self, lease: &Lease, bypass: Option<Connecting>) -> Result<Wire, ConnectError> {
+    async fn open(
+        &self,
+        lease: &Lease,
+        opening: Option<Opening>,
+        bypass: Option<Connecting>,
+    ) -> Result<Wire, ConnectError> {
+        let limit = self.shared.timeouts.bypass;
+        let mut transport: Box<dyn Transport> = match opening {
+            Some(opening) => timeout(limit, opening)
+                .await
+                .or(Err(ConnectError::TimedOut(limit)))??,
+            None => Box::new(self.open_socket(lease, bypass).await?),
+        };
+        transport
+            .write_all(&self.greeting(lease))
+            .await
+            .map_err(ConnectError::Unreachable)?;
+        transport.flush().await.map_err(ConnectError::Unreachable)?;
+        Ok(Wire::to_endpoint(transport, lease.endpoint()))
+    }
+
+    async fn open_socket(
+        &self,
+        lease: &Lease,
+        bypass: Option<Connecting>,
+    ) -> Result<TcpStream, ConnectError> {
         let timeouts = &self.shared.timeouts;
-        let mut socket = if let Some(connecting) = bypass {
+        let socket = if let Some(connecting) = bypass {
             // The extension may start tasks, which do not belong on this thread.
             let task = AbortOnDropHandle::new(self.shared.runtime.spawn(connecting));
             let connecting = Box::pin(async { task.await.unwrap_or(Err(Failure::Local)) });
@@ -135,8 +168,6 @@ impl<'a> Dial<'a> {
         };
         let options = set_lasting_options(&socket).and(reset_when_closed(&socket));
         options.map_err(ConnectError::Local)?;
-        let greeted = socket.write_all(&self.greeting(lease)).await;
-        greeted.map_err(ConnectError::Unreachable)?;
-        Ok(Wire::to_endpoint(socket, lease.endpoint()))
+        Ok(socket)
     }
 }

@@ -1,16 +1,18 @@
 //! The accounts of one request: the counters of its route and its endpoint, the latest requests, and the access log.
 
 use std::{
+    fmt::Display,
     net::IpAddr,
     sync::Arc,
     time::{Duration, Instant},
 };
 
-use hyper::{Request, StatusCode};
+use hyper::StatusCode;
 
-use super::session::Session;
+use super::{refusal::Refusal, session::Session};
 use crate::{
     access::{Log, RequestRecord},
+    framing::RequestHead,
     outlier::{self, Reply},
     port::{
         Endpoint, Finished, Lease, OpenRequestKey, Port, RequestEvent, RequestOutcome, SentRequest,
@@ -24,7 +26,7 @@ use crate::{
 const ABANDONED: u16 = 499;
 
 /// Dropping this reports the request, however it has ended.
-pub(super) struct Exchange {
+pub(super) struct Exchange<'a> {
     begun: Instant,
     route: Option<Arc<Port>>,
     upload: Option<UploadProgress>,
@@ -39,7 +41,7 @@ pub(super) struct Exchange {
     has_failed: bool,
     logged: Option<(Arc<Log>, Box<RequestRecord>)>,
     /// Present until it is dropped.
-    recent: Option<(Arc<Buffers>, Box<RecentRequest>)>,
+    recent: Option<(&'a Buffers, Box<RecentRequest>)>,
 }
 
 /// The request at one endpoint.
@@ -56,25 +58,25 @@ struct Attempt {
     judged: Option<outlier::Request>,
 }
 
-impl Exchange {
-    pub(super) fn begin<B>(session: &Session, request: &Request<B>) -> Self {
+impl<'a> Exchange<'a> {
+    pub(super) fn begin(session: &'a Session, request: &RequestHead) -> Self {
         let client = &session.client;
         let logged = client.worker.shared.access.load_full().map(|log| {
             let record = RequestRecord::new(
                 client.gate.port.listen(),
                 session.addresses.source,
-                request.method().as_str(),
-                request.uri().path(),
+                request.method.as_str(),
+                request.uri.path(),
             );
             (log, Box::new(record))
         });
         let mut recent = client.worker.recent.begin();
         recent.client = Some(session.addresses.source.ip());
-        recent.method.push_str(cut(request.method().as_str()));
-        recent.path.push_str(cut(request.uri().path()));
+        recent.method.push_str(cut(request.method.as_str()));
+        recent.path.push_str(cut(request.uri.path()));
         Self {
             begun: Instant::now(),
-            recent: Some((Arc::clone(&client.worker.recent), recent)),
+            recent: Some((&client.worker.recent, recent)),
             route: None,
             upload: None,
             attempt: None,
@@ -118,6 +120,13 @@ impl Exchange {
         self.upload.insert(progress).clone()
     }
 
+    /// Names the endpoint among the latest requests, even if the connect fails.
+    pub(super) fn note_chosen(&mut self, endpoint: &Endpoint) {
+        if let Some((_, recent)) = &mut self.recent {
+            recent.endpoint.clone_from(&endpoint.id);
+        }
+    }
+
     /// If a request is repeated, only its last endpoint counts.
     pub(super) fn note_sent(&mut self, lease: &Lease, at: Instant, visitor: Option<Visitor>) {
         let (endpoint, upload) = (Arc::clone(lease.endpoint()), self.upload.clone());
@@ -145,6 +154,7 @@ impl Exchange {
     pub(super) fn note_answer(&mut self, status: StatusCode) {
         self.answer = Some((status.as_u16(), Instant::now()));
         if status.as_u16() >= 500 {
+            self.note_reason(&format_args!("the task responded with {}", status.as_u16()));
             self.decide(RequestEvent::Error);
         }
     }
@@ -167,10 +177,32 @@ impl Exchange {
     }
 
     /// The response is missing, invalid or incomplete, or has a gRPC error. The client may be the cause.
-    pub(super) fn note_failure(&mut self, event: RequestEvent) {
+    pub(super) fn note_failure(&mut self, event: RequestEvent, reason: &dyn Display) {
+        self.note_reason(reason);
         self.decide(event);
         let has_failed = |attempt: &Attempt| attempt.result.outcome == RequestOutcome::Failed;
         self.has_failed = self.attempt.as_ref().is_none_or(has_failed);
+    }
+
+    /// The client gets an error page.
+    pub(super) fn note_refusal(&mut self, refusal: &Refusal) {
+        match refusal {
+            Refusal::Response(error) => self.note_failure(
+                RequestEvent::Error,
+                &format_args!("no valid response: {error}"),
+            ),
+            Refusal::Late => self.note_failure(RequestEvent::Timeout, refusal),
+            Refusal::Unreachable(error) => {
+                self.note_reason(&format_args!("cannot connect: {error}"))
+            }
+            _ => self.note_reason(refusal),
+        }
+    }
+
+    fn note_reason(&mut self, reason: &dyn Display) {
+        if let Some((_, recent)) = &mut self.recent {
+            recent.reason = reason.to_string();
+        }
     }
 
     /// The first event decides the outcome. Later ones can only make a served request fail.
@@ -215,7 +247,7 @@ impl Exchange {
     }
 }
 
-impl Drop for Exchange {
+impl Drop for Exchange<'_> {
     fn drop(&mut self) {
         // A head whose body has not begun is no answer.
         self.decide(RequestEvent::ClientLeft);
@@ -233,9 +265,6 @@ impl Drop for Exchange {
         if let Some((buffers, mut recent)) = self.recent.take() {
             if let Some(port) = &self.route {
                 recent.service.push_str(&port.edge().service);
-            }
-            if let Some(endpoint) = endpoint {
-                recent.endpoint.push_str(&endpoint.id);
             }
             recent.status = status;
             recent.latency_us = u64::try_from(latency.as_micros()).unwrap_or(u64::MAX);

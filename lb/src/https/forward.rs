@@ -1,190 +1,247 @@
 //! Answers one HTTP request.
 
-use std::{convert::Infallible, sync::Arc};
+use std::{future::poll_fn, sync::Arc};
 
-use bytes::Bytes;
-use http_body_util::{Either, Full};
-use hyper::{
-    Request, Response, StatusCode, Version,
-    body::{Body, Incoming},
-    header::{CONNECTION, HeaderValue, LOCATION, SEC_WEBSOCKET_KEY, UPGRADE},
-    http::{request, uri::Authority},
-    upgrade::OnUpgrade,
-};
+use hyper::{Method, StatusCode, Version, http::uri::Authority};
 
 use super::{
     admission::{Admission, admit},
-    backlog::Entry,
-    body::{Download, Upload},
     cache,
     exchange::Exchange,
     grpc,
     headers::{self, Origin},
-    location, lock,
+    location,
     login::Claim,
-    refusal::Refusal,
-    session::{Session, Upgrade},
-    spelling,
+    peer::{Downstream, PeerError, unless_gone},
+    pool::Link,
+    refusal::{Page, Refusal},
+    session::Session,
     target::Route,
-    upstream::send,
+    transfer::{Delivery, Transfer},
+    upstream::Outgoing,
+    wire::Wire,
 };
-use crate::{pages::Answer, port::RequestEvent};
+use crate::{
+    framing::{BodyLength, Name, Part, RequestHead, ResponseHead},
+    port::RequestEvent,
+};
 
-/// The response of the balancer itself, or of an endpoint. hyper moves it many times, so the large body is boxed.
-pub(super) type Reply = Response<Either<Full<Bytes>, Box<Download>>>;
+/// What has become of a request.
+pub(super) enum Answered {
+    /// The whole response is queued for the client.
+    Completely,
+    /// The same, and the endpoint has accepted an upgrade, such as to WebSocket.
+    Upgraded(Wire),
+    /// The client's connection or stream must be reset.
+    BrokenOff,
+}
 
-/// The request is boxed, because each nested future would have its own room for it, and hyper copies the whole future.
+enum Reply {
+    Own(Page),
+    Forwarded(ResponseHead, Link),
+}
+
 pub(super) async fn answer(
-    session: Arc<Session>,
-    request: Box<Request<Incoming>>,
-    entry: Option<Entry>,
-) -> Result<Reply, Infallible> {
-    let is_http1 = request.version() < Version::HTTP_2;
-    let mut is_last = false;
-    let mut exchange = Exchange::begin(&session, &request);
-    let forwarded = forward(&session, request, entry, &mut exchange).await;
-    let mut reply = forwarded.unwrap_or_else(|refusal| {
-        tracing::debug!(port = %session.client.gate.port.listen(), %refusal, "request failed");
-        match refusal {
-            Refusal::Response(_) => exchange.note_failure(RequestEvent::Error),
-            Refusal::Late => exchange.note_failure(RequestEvent::Timeout),
-            _ => {}
+    session: &Session,
+    head: &mut RequestHead,
+    client: &mut dyn Downstream,
+) -> Answered {
+    let mut exchange = Exchange::begin(session, head);
+    let Some(_turn) = unless_gone(client, session.turn()).await else {
+        return Answered::BrokenOff;
+    };
+    let mut transfer = Transfer::new(client, &session.client, head.version);
+    let page = match forward(session, head, &mut transfer, &mut exchange).await {
+        Ok(Reply::Forwarded(mut response, mut link)) => {
+            let (status, body) = (response.status, response.body);
+            let is_cut_short = transfer.request == Delivery::Refused && transfer.upload.is_some();
+            response.is_persistent = !is_cut_short && !session.is_ending();
+            exchange.note_reply(status);
+            // A stream may rightly stay silent after its head. A body with a length must begin to count as an answer.
+            if !matches!(body, BodyLength::Exact(1..)) {
+                exchange.end_wait();
+            }
+            if transfer.client.put_response(response).is_err() {
+                return Answered::BrokenOff;
+            }
+            if !body.is_empty()
+                && let Err(refusal) =
+                    poll_fn(|cx| transfer.poll_body(cx, &mut link, &mut exchange)).await
+            {
+                drop(link);
+                return Box::pin(break_off(refusal, transfer, exchange)).await;
+            }
+            drop(exchange);
+            // The status of a gRPC call ends its upload, too.
+            if transfer.request == Delivery::Sending && head.version != Version::HTTP_2 {
+                // The response is complete, whatever becomes of the request.
+                let _ = poll_fn(|cx| transfer.poll_rest(cx, &mut link)).await;
+            }
+            return release(session, link, status, transfer.request);
         }
-        // After a new table, only a new connection may reach the right listener.
-        is_last = true;
-        refusal.page().map(Either::Left)
-    });
-    is_last |= session.client.worker.parting.is_cancelled();
-    if is_http1 && is_last && reply.status() != StatusCode::SWITCHING_PROTOCOLS {
-        reply
-            .headers_mut()
-            .insert(CONNECTION, HeaderValue::from_static("close"));
-    }
-    exchange.note_reply(reply.status());
-    match reply.body_mut() {
-        Either::Right(download) => download.account_in(exchange),
-        Either::Left(_) => exchange.end_wait(),
-    }
-    Ok(reply)
+        Ok(Reply::Own(page)) => page,
+        Err(Refusal::ClientLeft) => return Answered::BrokenOff,
+        Err(refusal) => {
+            tracing::debug!(port = %session.client.gate.port.listen(), %refusal, "request failed");
+            exchange.note_refusal(&refusal);
+            refusal.page()
+        }
+    };
+    exchange.note_reply(page.head.status);
+    send_page(session, page, &head.method, transfer.client)
+}
+
+/// Queues a response of the balancer itself.
+pub(super) fn send_page(
+    session: &Session,
+    page: Page,
+    method: &Method,
+    client: &mut dyn Downstream,
+) -> Answered {
+    let Page { mut head, text } = page;
+    head.is_persistent &= !session.is_ending();
+    let sent = if method == Method::HEAD {
+        head.body = BodyLength::Absent;
+        client.put_response(head)
+    } else {
+        client
+            .put_response(head)
+            .and_then(|()| client.put(Part::Last(text.into()), &session.client))
+    };
+    sent.map_or(Answered::BrokenOff, |()| Answered::Completely)
 }
 
 async fn forward(
-    session: &Arc<Session>,
-    request: Box<Request<Incoming>>,
-    entry: Option<Entry>,
-    exchange: &mut Exchange,
+    session: &Session,
+    head: &mut RequestHead,
+    transfer: &mut Transfer<'_>,
+    exchange: &mut Exchange<'_>,
 ) -> Result<Reply, Refusal> {
-    let turn = session.turn().await;
-    let (mut head, body) = request.into_parts();
-    let lacks_host = headers::supply_host(&mut head, session.addresses.destination);
-    let host = headers::take_host(&mut head)?;
+    let lacks_host = headers::supply_host(head, session.addresses.destination);
+    let host = headers::take_host(head)?;
     exchange.note_host(headers::name(&host));
     let found = |route: &Route| {
         exchange.note_route(&route.port);
         let client = &session.client;
         client.log(|entry| entry.note_port(Arc::clone(&route.port)));
     };
-    let (route, is_guarded) = match admit(session, &host, &mut head, found) {
+    let (route, is_guarded) = match admit(session, &host, head, found) {
         Ok(Admission::Forward(route, is_guarded)) => (route, is_guarded),
-        Ok(Admission::Redirect(location)) => return redirect(location),
+        Ok(Admission::Redirect(location)) => return Ok(Reply::Own(Page::redirect(&location))),
+        Ok(Admission::Challenge(answer)) => {
+            return Ok(Reply::Own(Page::new(StatusCode::OK, answer)));
+        }
         Err(Refusal::NoRoute | Refusal::NoRedirect | Refusal::Misdirected) if lacks_host => {
             return Err(Refusal::Host);
         }
         Err(refusal) => return Err(refusal),
     };
 
-    let claim = Claim::of(&head.headers, route.trusts(session.addresses.source.ip()));
-    let is_grpc = grpc::is_call(&head);
-    let body = prepare(session, &route, &host, (&mut head, body, entry), exchange)?;
+    let claim = Claim::of(&head.fields, route.trusts(session.addresses.source.ip()));
+    let (is_grpc, expects_continue) = (grpc::is_call(head), headers::expects_continue(head));
+    prepare(session, &route, &host, head, exchange);
     if is_grpc {
-        grpc::to_http2(&mut head, host.clone())?;
+        grpc::to_http2(head, host.clone())?;
     }
-    let upgrade = head.extensions.remove::<OnUpgrade>();
-    let upgrade = upgrade.filter(|_| head.headers.contains_key(UPGRADE));
-    let is_websocket = head.headers.contains_key(SEC_WEBSOCKET_KEY);
-    if is_websocket {
-        spelling::for_websocket(&mut head.extensions);
+    transfer.upload = (!head.body.is_empty()).then(|| exchange.begin_upload());
+    let outgoing = Outgoing {
+        session,
+        route: &route,
+        head,
+        claim,
+        expects_continue,
+    };
+    let (mut response, link) = outgoing.send(transfer, exchange).await?;
+    exchange.note_answer(response.status);
+    if response.status == StatusCode::SWITCHING_PROTOCOLS && !head.fields.has(Name::Upgrade) {
+        return Err(PeerError::Upgrade.into());
     }
-    let request = Box::new(Request::from_parts(head, body));
-    let (response, link) = send(session, &route, request, claim, exchange).await?;
-    exchange.note_answer(response.status());
 
-    let (mut head, body) = response.into_parts();
-    headers::to_client(&mut head)?;
+    headers::to_client(&mut response);
     if is_guarded {
-        cache::make_private(&mut head.headers);
+        cache::make_private(&mut response.fields);
     }
     if route.stripped.is_some() {
-        location::restore_prefix(&mut head.headers, &host, &route.settings.path);
+        location::restore_prefix(&mut response.fields, &host, &route.settings.path);
     }
-    if is_websocket {
-        spelling::for_websocket(&mut head.extensions);
-    }
-    if head.status != StatusCode::SWITCHING_PROTOCOLS {
-        let mut body = Box::new(Download::new(body, link, turn));
-        if is_grpc && grpc::has_status(&head.headers) {
-            body.end_with_head();
-            if grpc::has_failed(&head.headers) {
-                exchange.note_failure(RequestEvent::CallError);
-            }
-        } else if is_grpc && head.status == StatusCode::OK {
-            body.await_status();
+    transfer.awaits_status = is_grpc && response.status == StatusCode::OK;
+    // A call without messages has its status in the head. Clients refuse further frames then.
+    if is_grpc && response.fields.has(Name::GrpcStatus) {
+        response.body = BodyLength::Absent;
+        if let Some(failure) = grpc::failure(&response.fields) {
+            exchange.note_failure(RequestEvent::CallError, &failure);
         }
-        return Ok(Response::from_parts(head, Either::Right(body)));
     }
-    let (Some(client), Some(endpoint)) = (upgrade, head.extensions.remove()) else {
-        return Err(Refusal::Response("an unrequested upgrade".to_owned()));
-    };
-    *lock(&session.upgrade) = Some(Upgrade {
-        client,
-        endpoint,
-        link,
-    });
-    Ok(Response::from_parts(head, Either::Left(Full::default())))
+    Ok(Reply::Forwarded(response, link))
 }
 
-/// Writes the headers for the endpoint, and returns the body for it.
+/// Writes the headers for the endpoint.
 fn prepare(
     session: &Session,
     route: &Route,
     host: &Authority,
-    (head, body, entry): (&mut request::Parts, Incoming, Option<Entry>),
-    exchange: &mut Exchange,
-) -> Result<Upload, Refusal> {
-    let (length, body) = if body.is_end_stream() {
-        (Some(0), Upload::Empty)
-    } else {
-        let client = Arc::clone(&session.client);
-        (
-            body.size_hint().exact(),
-            Upload::Streamed(Box::new((body, entry, client, exchange.begin_upload()))),
-        )
-    };
+    head: &mut RequestHead,
+    exchange: &mut Exchange<'_>,
+) {
+    let peer = session.addresses.source.ip();
     let origin = Origin {
         host,
         client: &session.forwarded_for,
         is_tls: session.client.is_tls,
-        is_trusted: route.trusts(session.addresses.source.ip()),
+        is_trusted: route.trusts(peer),
         trust_headers: &route.settings.trust_headers,
-        prefix: route.stripped.as_ref(),
+        prefix: route.stripped.as_deref(),
     };
-    headers::to_endpoint(head, &origin, length)?;
+    headers::to_endpoint(head, &origin);
     if origin.is_trusted
-        && let Some(list) = head.headers.get(headers::FORWARDED_FOR)
+        && let Some(list) = head.fields.get(Name::ForwardedFor)
     {
-        exchange.log(|record| record.note_forwarded_for(list.as_bytes()));
-        let peer = session.addresses.source.ip();
-        exchange.note_client(super::forwarded::client(&head.headers, peer, |ip| {
-            route.trusts(ip)
-        }));
+        exchange.log(|record| record.note_forwarded_for(list));
+        exchange.note_client(route.client(&head.fields, peer));
     }
-    Ok(body)
 }
 
-fn redirect(location: String) -> Result<Reply, Refusal> {
-    let page = Answer::plain(StatusCode::PERMANENT_REDIRECT, format!("{location}\n"));
-    let mut response = page.into_response();
-    let location = location.try_into().map_err(|_| Refusal::Path)?;
-    response.headers_mut().insert(LOCATION, location);
-    Ok(response.map(Either::Left))
+/// Ends a response whose body has failed. A gRPC call gets a status, because its client would not retry after a reset.
+async fn break_off(
+    refusal: Refusal,
+    mut transfer: Transfer<'_>,
+    mut exchange: Exchange<'_>,
+) -> Answered {
+    let Refusal::Response(error) = refusal else {
+        return Answered::BrokenOff;
+    };
+    let event = if transfer.awaits_status {
+        RequestEvent::CallError
+    } else {
+        RequestEvent::Error
+    };
+    transfer.end_pause(&mut exchange);
+    exchange.note_failure(event, &format_args!("the response broke off: {error}"));
+    drop(exchange);
+    if transfer.awaits_status
+        && poll_fn(|cx| transfer.client.poll_ready(cx)).await.is_ok()
+        && transfer
+            .put(Part::Trailers(Box::new(grpc::unavailable())))
+            .is_ok()
+    {
+        return Answered::Completely;
+    }
+    Answered::BrokenOff
+}
+
+/// Passes on a link whose response is complete. Without a complete request, it is reset.
+fn release(session: &Session, mut link: Link, status: StatusCode, request: Delivery) -> Answered {
+    let ahead = link.sender.finish();
+    if status == StatusCode::SWITCHING_PROTOCOLS {
+        link.wire.put_back(ahead);
+        return if request == Delivery::Complete {
+            Answered::Upgraded(link.wire)
+        } else {
+            Answered::BrokenOff
+        };
+    }
+    if request == Delivery::Complete || link.key.1 == Version::HTTP_2 {
+        session.client.worker.pool.put(link);
+    }
+    Answered::Completely
 }

@@ -2,14 +2,12 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use hyper::HeaderMap;
-
-use super::headers::{FORWARDED_FOR, FORWARDED_PROTO, elements};
+use crate::framing::{Fields, Name};
 
 /// The last address on the way of a request that is not a trusted proxy. The client may have written all earlier ones.
 /// `None` if a trusted proxy has written something that is no address.
 pub(super) fn client(
-    headers: &HeaderMap,
+    headers: &Fields,
     peer: IpAddr,
     trusts: impl Fn(IpAddr) -> bool,
 ) -> Option<IpAddr> {
@@ -17,7 +15,7 @@ pub(super) fn client(
         return Some(peer);
     }
     let mut last = peer;
-    for element in elements(headers, FORWARDED_FOR).rev() {
+    for element in headers.elements(Name::ForwardedFor).rev() {
         last = address(element)?;
         if !trusts(last) {
             break;
@@ -27,8 +25,8 @@ pub(super) fn client(
 }
 
 /// Whether the client has used HTTPS; `None` if the proxy does not say.
-pub(super) fn is_https(headers: &HeaderMap) -> Option<bool> {
-    let last = elements(headers, FORWARDED_PROTO).next_back()?;
+pub(super) fn is_https(headers: &Fields) -> Option<bool> {
+    let last = headers.elements(Name::ForwardedProto).next_back()?;
     Some(last.eq_ignore_ascii_case(b"https") || last.eq_ignore_ascii_case(b"wss"))
 }
 
@@ -44,7 +42,6 @@ fn address(element: &[u8]) -> Option<IpAddr> {
 mod tests {
     use std::net::Ipv4Addr;
 
-    use hyper::header::HeaderValue;
     use proptest::prelude::*;
 
     use super::*;
@@ -52,12 +49,7 @@ mod tests {
     const PROXY: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 0, 0, 1));
 
     fn check(peer: IpAddr, lines: &str) -> Option<IpAddr> {
-        let line = |text: &str| {
-            (
-                FORWARDED_FOR,
-                HeaderValue::from_bytes(text.as_bytes()).unwrap(),
-            )
-        };
+        let line = |text| (Name::ForwardedFor, text);
         client(&lines.lines().map(line).collect(), peer, |it| it == PROXY)
     }
 

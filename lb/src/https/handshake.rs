@@ -11,7 +11,10 @@ use std::{
 use rustls::{
     CipherSuite, ServerConfig,
     crypto::ring::{Ticketer, default_provider},
-    server::{Accepted, Acceptor, ClientHello, NoServerSessionStorage, ResolvesServerCertUsingSni},
+    server::{
+        Accepted, AcceptedAlert, Acceptor, ClientHello, NoServerSessionStorage,
+        ResolvesServerCertUsingSni,
+    },
 };
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
@@ -20,7 +23,7 @@ use tokio::{
 use tokio_rustls::StartHandshake;
 
 use super::{
-    Front,
+    Front, hello,
     target::Target,
     wire::{Stream, Wire},
 };
@@ -42,7 +45,7 @@ const GNUTLS: [u16; 6] = [0x1302, 0x1303, 0x1301, 0x1304, 0xc02c, 0xcca9];
 const UNRECOGNIZED_NAME: [u8; 7] = [21, 3, 3, 0, 2, 2, 112];
 /// The start of the first bytes of HTTP/2 (RFC 9113, section 3.4).
 const PREFACE: &[u8] = b"PRI * HTTP/2.0";
-/// Enough for most heads, so that hyper needs no further system call.
+/// Enough for most heads, so that they need no further system call.
 const FIRST_READ: usize = 4096;
 
 /// Without resumption, because an authority must see the certificate of its challenge.
@@ -82,7 +85,21 @@ pub(super) async fn accept(
     port: &mut Arc<Port>,
 ) -> io::Result<(Stream, Protocol)> {
     let mut bytes = Vec::with_capacity(FIRST_READ);
-    let (accepted, parsed_len) = read_hello(&mut wire, &mut bytes).await?;
+    let (accepted, parsed_len) = match read_hello(&mut wire, &mut bytes).await? {
+        Ok(read) => read,
+        Err((error, mut alert)) => {
+            let target = hello::server_name(&bytes).and_then(|name| front.routes.first_of(&name));
+            if let Some(Target::Passthrough(named)) = target {
+                port.clone_from(named);
+                wire.put_back(&bytes);
+                return Ok((Box::new(wire), Protocol::Raw));
+            }
+            let mut record = Vec::new();
+            alert.write_all(&mut record)?;
+            wire.write_all(&record).await?;
+            return Err(io::Error::other(error));
+        }
+    };
     let hello = accepted.client_hello();
     let name = hello.server_name().or(front.default_name.as_deref());
     let target = name.and_then(|name| front.routes.first_of(name));
@@ -117,22 +134,18 @@ pub(super) async fn accept(
 }
 
 /// Appends all that it reads to `bytes`, and returns how many of them rustls has taken. rustls limits them to 64 KiB.
-async fn read_hello(wire: &mut Wire, bytes: &mut Vec<u8>) -> io::Result<(Accepted, usize)> {
+async fn read_hello(
+    wire: &mut Wire,
+    bytes: &mut Vec<u8>,
+) -> io::Result<Result<(Accepted, usize), (rustls::Error, AcceptedAlert)>> {
     let (mut acceptor, mut parsed_len) = (Acceptor::default(), 0);
     loop {
         if parsed_len == bytes.len() && wire.read_buf(bytes).await? == 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
         parsed_len += acceptor.read_tls(&mut &bytes[parsed_len..])?;
-        match acceptor.accept() {
-            Ok(None) => {}
-            Ok(Some(accepted)) => return Ok((accepted, parsed_len)),
-            Err((error, mut alert)) => {
-                let mut record = Vec::new();
-                alert.write_all(&mut record)?;
-                wire.write_all(&record).await?;
-                return Err(io::Error::other(error));
-            }
+        if let Some(verdict) = acceptor.accept().transpose() {
+            return Ok(verdict.map(|accepted| (accepted, parsed_len)));
         }
     }
 }

@@ -1,61 +1,48 @@
 //! Rewrites the heads of requests and responses. Pure.
 
-use std::net::SocketAddr;
+use std::{collections::BTreeSet, net::SocketAddr, time::SystemTime};
 
-use hyper::{
-    HeaderMap, Method, StatusCode, Version,
-    header::{
-        CONNECTION, CONTENT_LENGTH, COOKIE, HOST, HeaderName, HeaderValue, TRANSFER_ENCODING,
-        UPGRADE,
-    },
-    http::{request, response, uri::Authority},
-};
+use hyper::{Method, StatusCode, Uri, Version, http::uri::Authority};
 
 use super::refusal::Refusal;
-
-pub(super) const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
-const FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
-const FORWARDED_PREFIX: HeaderName = HeaderName::from_static("x-forwarded-prefix");
-pub(super) const FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
-const OTHER_CODING: &str = "a transfer coding other than chunked";
+use crate::framing::{Fields, Name, RequestHead, ResponseHead};
 
 /// What an endpoint learns about the way of a request.
 pub(super) struct Origin<'a> {
     pub(super) host: &'a Authority,
     /// The client's address.
-    pub(super) client: &'a HeaderValue,
+    pub(super) client: &'a str,
     pub(super) is_tls: bool,
     /// The client is a proxy that knows the earlier part of the way.
     pub(super) is_trusted: bool,
     /// The headers that only such a proxy may send.
     pub(super) trust_headers: &'a [String],
     /// What was removed from the path.
-    pub(super) prefix: Option<&'a HeaderValue>,
+    pub(super) prefix: Option<&'a str>,
 }
 
 /// HTTP/1.0 needs no host, but endpoints do. Such a request gets the address that its client has connected to.
-pub(super) fn supply_host(head: &mut request::Parts, local: SocketAddr) -> bool {
+pub(super) fn supply_host(head: &mut RequestHead, local: SocketAddr) -> bool {
     let lacks_host = head.version == Version::HTTP_10
         && head.uri.authority().is_none()
-        && head.headers.get_all(HOST).iter().all(HeaderValue::is_empty);
+        && head.fields.all(Name::Host).all(<[u8]>::is_empty);
     if lacks_host {
         let host = SocketAddr::new(local.ip().to_canonical(), local.port()).to_string();
-        head.headers
-            .insert(HOST, host.try_into().expect("an address is ASCII"));
+        head.fields.set(Name::Host, host.as_bytes());
     }
     lacks_host
 }
 
 /// Returns the host that a request is for, and leaves only path and query in its URI.
-pub(super) fn take_host(head: &mut request::Parts) -> Result<Authority, Refusal> {
+pub(super) fn take_host(head: &mut RequestHead) -> Result<Authority, Refusal> {
     if head.method == Method::CONNECT {
         return Err(Refusal::Unsupported("the method CONNECT"));
     }
-    let mut hosts = head.headers.get_all(HOST).iter();
+    let mut hosts = head.fields.all(Name::Host);
     // The URI has precedence (RFC 9112, section 3.2.2).
     let host = match (head.uri.authority(), hosts.next(), hosts.next()) {
         (Some(host), _, None) => Some(host.clone()),
-        (None, Some(host), None) => Authority::try_from(host.as_bytes()).ok(),
+        (None, Some(host), None) => Authority::try_from(host).ok(),
         _ => None,
     };
     let host = host.filter(is_name_and_port).ok_or(Refusal::Host)?;
@@ -64,7 +51,11 @@ pub(super) fn take_host(head: &mut request::Parts) -> Result<Authority, Refusal>
     });
     let path = path.ok_or(Refusal::Path)?;
     if head.uri.authority().is_some() {
-        head.uri = path.clone().into();
+        head.uri = if path.as_str() == "/" {
+            Uri::default()
+        } else {
+            path.clone().into()
+        };
     }
     Ok(host)
 }
@@ -77,194 +68,169 @@ pub(super) fn name(host: &Authority) -> &str {
     rest.strip_suffix(':').unwrap_or(host.as_str())
 }
 
-/// Prepares a request for an endpoint. `length` is that of the body, if it is known.
-pub(super) fn to_endpoint(
-    head: &mut request::Parts,
-    origin: &Origin<'_>,
-    length: Option<u64>,
-) -> Result<(), Refusal> {
-    let headers = &mut head.headers;
-    if has_other_coding(headers) {
-        return Err(Refusal::Unsupported(OTHER_CODING));
+/// Whether the client waits for `100 Continue` before it sends its body.
+pub(super) fn expects_continue(head: &RequestHead) -> bool {
+    head.fields.lists(Name::Expect, "100-continue")
+        && !head.body.is_empty()
+        && head.version != Version::HTTP_10
+}
+
+/// Prepares a request for an endpoint.
+pub(super) fn to_endpoint(head: &mut RequestHead, origin: &Origin<'_>) {
+    let fields = &mut head.fields;
+    let upgrade = wanted_upgrade(fields).filter(|_| head.version == Version::HTTP_11);
+    // Other headers of this kind are trusted only by name, because load balancers pass them on as their clients sent them.
+    let (mut clients, mut protocol) = (None, None);
+    if origin.is_trusted {
+        let lines = fields
+            .all(Name::ForwardedFor)
+            .chain([origin.client.as_bytes()]);
+        clients = Some(join(lines.filter(|line| !line.is_empty()), ", "));
+        protocol = fields
+            .all(Name::ForwardedProto)
+            .next_back()
+            .map(<[u8]>::to_vec);
     }
-    let upgrade = wanted_upgrade(headers).filter(|_| head.version == Version::HTTP_11);
-    let (clients, protocol) = forwarded(headers, origin);
-    remove_hop_by_hop(headers, |name| is_withheld(name, origin));
-    set_upgrade(headers, upgrade);
-    // The framing describes the body as it was parsed. The endpoint thus cannot find another end
-    // of the request than the balancer.
-    match length {
-        Some(0) if !headers.contains_key(CONTENT_LENGTH) => {}
-        Some(length) => drop(headers.insert(CONTENT_LENGTH, length.into())),
-        None => {
-            headers.remove(CONTENT_LENGTH);
-            headers.insert(TRANSFER_ENCODING, HeaderValue::from_static("chunked"));
-        }
+    remove_hop_by_hop(fields, |name, text| is_withheld(name, text, origin));
+    set_upgrade(fields, upgrade);
+    // HTTP/2 may split the header, and HTTP/1.1 must not (RFC 9113, section 8.2.3).
+    if fields.all(Name::Cookie).nth(1).is_some() {
+        fields.set(Name::Cookie, &join(fields.all(Name::Cookie), "; "));
     }
-    join_cookies(headers);
-    let host = set_host(headers, origin.host)?;
+    let host = origin.host.as_str().as_bytes();
+    if fields.get(Name::Host) != Some(host) {
+        fields.set(Name::Host, host);
+    }
     // Only a trusted proxy's host and prefix can be left.
-    headers.entry(FORWARDED_HOST).or_insert(host);
-    headers.insert(FORWARDED_FOR, clients);
-    headers.insert(FORWARDED_PROTO, protocol);
+    if !fields.has(Name::ForwardedHost) {
+        fields.append(Name::ForwardedHost, host);
+    }
+    fields.set(
+        Name::ForwardedFor,
+        clients.as_deref().unwrap_or(origin.client.as_bytes()),
+    );
+    let own = if origin.is_tls { "https" } else { "http" };
+    fields.set(
+        Name::ForwardedProto,
+        protocol.as_deref().unwrap_or(own.as_bytes()),
+    );
     if let Some(prefix) = origin.prefix {
-        let joined = headers.get(FORWARDED_PREFIX).and_then(|outer| {
-            let outer = outer
-                .as_bytes()
-                .strip_suffix(b"/")
-                .unwrap_or(outer.as_bytes());
-            HeaderValue::try_from([outer, prefix.as_bytes()].concat()).ok()
-        });
-        headers.insert(FORWARDED_PREFIX, joined.unwrap_or_else(|| prefix.clone()));
+        let outer = fields.get(Name::ForwardedPrefix).unwrap_or_default();
+        let joined = [outer.strip_suffix(b"/").unwrap_or(outer), prefix.as_bytes()].concat();
+        fields.set(Name::ForwardedPrefix, &joined);
     }
     head.version = Version::HTTP_11;
-    Ok(())
 }
 
-/// Prepares an endpoint's response for the client.
-pub(super) fn to_client(head: &mut response::Parts) -> Result<(), Refusal> {
-    let headers = &mut head.headers;
-    if headers.contains_key(TRANSFER_ENCODING) {
-        if has_other_coding(headers) {
-            return Err(Refusal::Response(OTHER_CODING.to_owned()));
-        }
-        headers.remove(CONTENT_LENGTH);
+/// Prepares a response for the client.
+pub(super) fn to_client(head: &mut ResponseHead) {
+    let needs_date = !head.is_interim();
+    let fields = &mut head.fields;
+    let upgrade = fields
+        .get(Name::Upgrade)
+        .filter(|_| head.status == StatusCode::SWITCHING_PROTOCOLS);
+    let upgrade = upgrade.map(<[u8]>::to_vec);
+    remove_hop_by_hop(fields, |_, _| false);
+    set_upgrade(fields, upgrade);
+    if needs_date && !fields.has(Name::Date) {
+        fields.append(
+            Name::Date,
+            httpdate::fmt_http_date(SystemTime::now()).as_bytes(),
+        );
     }
-    // Clients of HTTP/2 refuse a length without its body.
-    if head.status == StatusCode::NO_CONTENT {
-        headers.remove(CONTENT_LENGTH);
-    }
-    let switches = head.status == StatusCode::SWITCHING_PROTOCOLS;
-    let upgrade = switches.then(|| headers.get(UPGRADE).cloned()).flatten();
-    remove_hop_by_hop(headers, |_| false);
-    set_upgrade(headers, upgrade);
-    // An endpoint with HTTP/1.0 must not end the client's connection.
-    head.version = Version::HTTP_11;
-    Ok(())
 }
 
-/// Returns the value of `Host`. In HTTP/1.1 it is usually there, and needs no copy.
-fn set_host(headers: &mut HeaderMap, host: &Authority) -> Result<HeaderValue, Refusal> {
-    let name = host.as_str();
-    if let Some(value) = headers
-        .get(HOST)
-        .filter(|value| value.as_bytes() == name.as_bytes())
-    {
-        return Ok(value.clone());
+/// Removes the headers that apply to one connection (RFC 9110, section 7.6.1), and those that `also` selects.
+pub(super) fn remove_hop_by_hop(fields: &mut Fields, also: impl Fn(Name, &[u8]) -> bool) {
+    use Name::{Connection, KeepAlive, ProxyConnection, Te, TransferEncoding, Upgrade};
+    // The usual value names nothing else, and needs no allocation.
+    if !fields.all(Connection).all(|value| value == b"keep-alive") {
+        let listed =
+            BTreeSet::from_iter(fields.elements(Connection).map(<[u8]>::to_ascii_lowercase));
+        fields.remove_if(|_, text| listed.contains(&text.to_ascii_lowercase()));
     }
-    let value = HeaderValue::from_str(name).map_err(|_| Refusal::Host)?;
-    headers.insert(HOST, value.clone());
-    Ok(value)
+    fields.remove_if(|name, text| {
+        matches!(
+            name,
+            Connection | KeepAlive | ProxyConnection | Te | TransferEncoding | Upgrade
+        ) || also(name, text)
+    });
 }
 
-/// The values of `X-Forwarded-For` and `X-Forwarded-Proto`. Other headers of this kind are
-/// trusted only by name, because load balancers pass them on as their clients sent them.
-fn forwarded(headers: &HeaderMap, origin: &Origin<'_>) -> (HeaderValue, HeaderValue) {
-    let own = HeaderValue::from_static(if origin.is_tls { "https" } else { "http" });
-    if !origin.is_trusted {
-        return (origin.client.clone(), own);
-    }
-    let earlier = headers.get_all(FORWARDED_FOR).into_iter();
-    let lines = earlier.chain([origin.client]).map(HeaderValue::as_bytes);
-    let lines: Vec<&[u8]> = lines.filter(|line| !line.is_empty()).collect();
-    let clients = HeaderValue::try_from(lines.join(&b", "[..]));
-    let protocol = headers.get_all(FORWARDED_PROTO).into_iter().next_back();
-    (
-        clients.expect("valid values and separators make a valid value"),
-        protocol.cloned().unwrap_or(own),
-    )
+/// Keeps the announced trailers, except for those that a recipient needs before the body (RFC 9110, section 6.5.1).
+pub(super) fn keep_announced(trailers: &mut Fields, announced: &[Vec<u8>]) {
+    use Name::{Authorization, CacheControl, ContentType, Host, SetCookie, Trailer};
+    trailers.remove_if(|name, text| {
+        matches!(
+            name,
+            Authorization | CacheControl | ContentType | Host | SetCookie | Trailer
+        ) || matches!(
+            text,
+            b"Content-Encoding" | b"Content-Range" | b"Max-Forwards"
+        ) || !announced
+            .iter()
+            .any(|known| known.eq_ignore_ascii_case(text))
+    });
+}
+
+pub(super) fn join<'a>(values: impl Iterator<Item = &'a [u8]>, separator: &str) -> Vec<u8> {
+    Vec::from_iter(values).join(separator.as_bytes())
 }
 
 /// Whether the authority has nothing else, such as a user. Applications build links from it.
 fn is_name_and_port(host: &Authority) -> bool {
+    if !name(host)
+        .bytes()
+        .any(|byte| matches!(byte, b':' | b'@' | b'['))
+    {
+        return true;
+    }
     let rest = host.as_str().strip_prefix(host.host());
     let is_port = |port: &str| port.bytes().all(|byte| byte.is_ascii_digit());
     rest.is_some_and(|rest| rest.is_empty() || rest.strip_prefix(':').is_some_and(is_port))
 }
 
-/// The elements of a header that is a list.
-pub(super) fn elements(
-    headers: &HeaderMap,
-    name: HeaderName,
-) -> impl DoubleEndedIterator<Item = &[u8]> {
-    let lines = headers.get_all(name).into_iter();
-    lines
-        .flat_map(|line| line.as_bytes().split(|byte| *byte == b','))
-        .map(<[u8]>::trim_ascii)
-}
-
-fn has_other_coding(headers: &HeaderMap) -> bool {
-    let mut codings = elements(headers, TRANSFER_ENCODING).enumerate();
-    codings.any(|(index, coding)| index > 0 || !coding.eq_ignore_ascii_case(b"chunked"))
-}
-
 /// An upgrade to HTTP/2 or TLS is ignored: the client could then send requests with forged headers.
-fn wanted_upgrade(headers: &HeaderMap) -> Option<HeaderValue> {
-    let upgrade = headers.get(UPGRADE)?;
-    let protocols = upgrade.to_str().ok()?.to_ascii_lowercase();
+fn wanted_upgrade(fields: &Fields) -> Option<Vec<u8>> {
+    let upgrade = fields.get(Name::Upgrade).filter(|value| value.is_ascii())?;
+    let protocols = str::from_utf8(upgrade).ok()?.to_ascii_lowercase();
     let carries_http = ["h2", "http/", "tls/"]
         .iter()
         .any(|one| protocols.contains(one));
-    let is_announced =
-        elements(headers, CONNECTION).any(|one| one.eq_ignore_ascii_case(b"upgrade"));
-    (is_announced && !carries_http).then(|| upgrade.clone())
+    (fields.lists(Name::Connection, "upgrade") && !carries_http).then(|| upgrade.to_vec())
 }
 
-fn set_upgrade(headers: &mut HeaderMap, upgrade: Option<HeaderValue>) {
+fn set_upgrade(fields: &mut Fields, upgrade: Option<Vec<u8>>) {
     if let Some(upgrade) = upgrade {
-        headers.insert(CONNECTION, HeaderValue::from_static("Upgrade"));
-        headers.insert(UPGRADE, upgrade);
+        fields.append(Name::Connection, b"Upgrade");
+        fields.append(Name::Upgrade, &upgrade);
     }
 }
 
-/// Removes the headers that apply to one connection (RFC 9110, section 7.6.1), and those that
-/// `also` selects.
-fn remove_hop_by_hop(headers: &mut HeaderMap, also: impl Fn(&str) -> bool) {
-    // The usual element is among the fixed names, and would need an allocation.
-    let listed = elements(headers, CONNECTION)
-        .filter(|name| !name.eq_ignore_ascii_case(b"keep-alive"))
-        .filter_map(|name| HeaderName::from_bytes(name).ok());
-    let fixed = headers.keys().filter(|name| match name.as_str() {
-        "keep-alive" | "proxy-connection" | "te" | "transfer-encoding" | "upgrade" => true,
-        other => also(other),
-    });
-    for name in listed.chain(fixed.cloned()).collect::<Vec<_>>() {
-        headers.remove(name);
-    }
-    // Usually the only one, so that the list needs no allocation.
-    headers.remove(CONNECTION);
-}
-
-/// Whether a client's header must not reach the endpoint. hyper answers `Expect` itself in
-/// HTTP/1.1. It cannot send any other informational response, so in HTTP/2 the client gets none.
-/// Without `Trailer`, hyper sends no trailers, in which a client could forge headers.
-fn is_withheld(name: &str, origin: &Origin<'_>) -> bool {
-    // CGI and its successors do not tell `X_Real_IP` from `X-Real-IP`.
-    let is_separator = |letter: char| !letter.is_ascii_alphanumeric();
-    let mut words = name.split(is_separator);
-    let is_forged = name.starts_with('x')
-        && words.next() == Some("x")
-        && matches!(
-            (words.next(), words.next()),
-            (Some("forwarded"), _) | (Some("real"), Some("ip"))
-        );
-    let is_spelling = |named: &&String| named.split(is_separator).eq(name.split(is_separator));
+/// Whether a client's header must not reach the endpoint.
+fn is_withheld(name: Name, text: &[u8], origin: &Origin<'_>) -> bool {
+    let is_spelling = |named: &&String| named.len() == text.len() && begins_with_words(text, named);
     let is_untrusted = match origin.trust_headers.iter().find(is_spelling) {
-        Some(named) => !origin.is_trusted || named != name,
-        None => is_forged || name == "forwarded",
+        Some(named) => !origin.is_trusted || !text.eq_ignore_ascii_case(named.as_bytes()),
+        None if text.starts_with(b"X") => {
+            begins_with_words(text, "x-forwarded") || begins_with_words(text, "x-real-ip")
+        }
+        None => name == Name::Forwarded,
     };
-    is_untrusted || matches!(name, "expect" | "trailer" | "proxy-authorization")
+    is_untrusted
+        || matches!(
+            name,
+            Name::Expect | Name::Trailer | Name::ProxyAuthorization
+        )
 }
 
-/// HTTP/2 may split the header, and HTTP/1.1 must not (RFC 9113, section 8.2.3).
-fn join_cookies(headers: &mut HeaderMap) {
-    let cookies = headers.get_all(COOKIE);
-    if cookies.iter().nth(1).is_some() {
-        let cookies: Vec<_> = cookies.iter().map(HeaderValue::as_bytes).collect();
-        let joined = HeaderValue::try_from(cookies.join(&b"; "[..]));
-        headers.insert(
-            COOKIE,
-            joined.expect("valid values and separators make a valid value"),
-        );
-    }
+/// All separators are equal here: CGI and its successors do not tell `X_Real_IP` from `X-Real-IP`.
+fn begins_with_words(name: &[u8], words: &str) -> bool {
+    let is_separator = |byte: &u8| !byte.is_ascii_alphanumeric();
+    let mut found = name.split(is_separator);
+    words.as_bytes().split(is_separator).all(|word| {
+        found
+            .next()
+            .is_some_and(|found| found.eq_ignore_ascii_case(word))
+    })
 }

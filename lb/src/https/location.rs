@@ -1,19 +1,16 @@
 //! Keeps the redirects of an application below the prefix that its route strips. Pure.
 
-use hyper::{
-    HeaderMap,
-    header::{HeaderValue, LOCATION},
-    http::uri::Authority,
-};
+use hyper::http::uri::Authority;
+
+use crate::framing::{Fields, Name};
 
 /// Adds the prefix to a `Location` on the same host. An application that obeys `X-Forwarded-Prefix` has added it itself.
-pub(super) fn restore_prefix(headers: &mut HeaderMap, host: &Authority, prefix: &str) {
-    if let Some(value) = headers.get_mut(LOCATION)
-        && let Ok(location) = str::from_utf8(value.as_bytes())
+pub(super) fn restore_prefix(headers: &mut Fields, host: &Authority, prefix: &str) {
+    if let Some(value) = headers.get(Name::Location)
+        && let Ok(location) = str::from_utf8(value)
         && let Some(changed) = with_prefix(location, host.as_str(), prefix)
-        && let Ok(changed) = HeaderValue::try_from(changed)
     {
-        *value = changed;
+        headers.set(Name::Location, changed.as_bytes());
     }
 }
 

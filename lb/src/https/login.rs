@@ -23,18 +23,11 @@ use std::{
     time::Instant,
 };
 
-use hyper::{
-    HeaderMap, Response, StatusCode, Version,
-    header::{AUTHORIZATION, HeaderName, WWW_AUTHENTICATE},
-};
+use hyper::{StatusCode, Version};
 
-use super::{
-    client::Client,
-    headers::{FORWARDED_FOR, elements},
-    lock,
-    pool::Link,
-};
+use super::{client::Client, lock, pool::Link};
 use crate::{
+    framing::{Fields, Name, ResponseHead},
     port::{Affinity, Lease, Port},
     room::Permit,
 };
@@ -67,25 +60,25 @@ pub(super) struct Logins(Mutex<BTreeMap<usize, Vec<(Link, Permit)>>>);
 
 impl Claim {
     /// Takes the headers as the client has sent them.
-    pub(super) fn of(headers: &HeaderMap, is_trusted: bool) -> Self {
-        let has_login = has_scheme(headers, AUTHORIZATION);
+    pub(super) fn of(headers: &Fields, is_trusted: bool) -> Self {
+        let has_login = has_scheme(headers, Name::Authorization);
         Self {
             has_login,
-            has_token: has_login && elements(headers, AUTHORIZATION).all(is_step),
-            is_from_proxy: is_trusted || headers.contains_key(FORWARDED_FOR),
+            has_token: has_login && headers.elements(Name::Authorization).all(is_step),
+            is_from_proxy: is_trusted || headers.has(Name::ForwardedFor),
         }
     }
 
     /// Gives the link to the client if this exchange was part of a login.
-    pub(super) fn settle<B>(self, link: &mut Link, client: &Client, response: &Response<B>) {
+    pub(super) fn settle(self, link: &mut Link, client: &Client, response: &ResponseHead) {
         if link.owner.is_some()
             || self.has_login
-            || has_scheme(response.headers(), WWW_AUTHENTICATE)
+            || has_scheme(&response.fields, Name::WwwAuthenticate)
         {
             // A 401 without a token may come from the application, after a login that has succeeded.
             let is_between_steps = self.has_token
-                && response.status() == StatusCode::UNAUTHORIZED
-                && elements(response.headers(), WWW_AUTHENTICATE).any(is_step);
+                && response.status == StatusCode::UNAUTHORIZED
+                && response.fields.elements(Name::WwwAuthenticate).any(is_step);
             client.has_login.store(true, Ordering::Relaxed);
             link.owner = Some(Owner {
                 client: client.id(),
@@ -110,7 +103,7 @@ impl Logins {
         }
         let mut idle = lock(&self.0);
         let links = idle.get_mut(&client.id())?;
-        links.retain(|(link, _)| link.sender.is_ready());
+        links.retain(|(link, _)| link.is_open());
         let (index, lease) = links.iter().enumerate().find_map(|(index, (link, _))| {
             let lease = port.choose_by(Affinity::of(client.id(), &link.endpoint))?;
             let fits = Arc::ptr_eq(lease.endpoint(), &link.endpoint) && link.key.1 == version;
@@ -168,11 +161,12 @@ fn is_step(element: &[u8]) -> bool {
         && words.next().is_some()
 }
 
-fn has_scheme(headers: &HeaderMap, name: HeaderName) -> bool {
-    elements(headers, name).any(|element| {
-        SCHEMES.iter().any(|scheme| {
-            let start = element.get(..scheme.len());
-            start.is_some_and(|start| start.eq_ignore_ascii_case(scheme))
+fn has_scheme(headers: &Fields, name: Name) -> bool {
+    headers.has(name)
+        && headers.elements(name).any(|element| {
+            SCHEMES.iter().any(|scheme| {
+                let start = element.get(..scheme.len());
+                start.is_some_and(|start| start.eq_ignore_ascii_case(scheme))
+            })
         })
-    })
 }

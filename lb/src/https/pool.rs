@@ -2,9 +2,14 @@
 
 use std::{
     collections::BTreeMap,
+    future::pending,
+    pin::Pin,
     sync::{Arc, Mutex},
+    task::{Context, Poll},
+    time::Duration,
 };
 
+use futures_util::FutureExt;
 use hyper::Version;
 use tokio::{
     sync::Notify,
@@ -13,13 +18,19 @@ use tokio::{
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
 use super::{
-    lock,
+    http1::Http1Peer,
+    http2, lock,
     login::{Logins, Owner},
-    sender::Sender,
-    wire::Wire,
+    peer::{PeerError, Upstream},
+    seldom::seldom,
+    wire::{Wire, until_lost},
     worker::Worker,
 };
 use crate::{clock::now_ms, port::Endpoint, room::Permit, select::EndpointKey, shared::Shared};
+
+/// A replaced relay on the other host waits for its connections, and resets them in the end. So a connection through the
+/// relays must end even if it is never idle.
+const RELAYED_LIFETIME: Duration = Duration::from_secs(10);
 
 /// An endpoint, a version of HTTP and a PROXY header. A connection that began with a header serves
 /// only that client.
@@ -27,7 +38,7 @@ pub(super) type Key = (EndpointKey, Version, Vec<u8>);
 
 /// One connection to an endpoint. Dropping it resets the connection.
 pub(super) struct Link {
-    pub(super) sender: Sender,
+    pub(super) sender: Box<dyn Upstream>,
     pub(super) wire: Wire,
     /// It was opened because the endpoint may not keep connections open. One such connection is kept to find that out.
     pub(super) is_trial: bool,
@@ -35,7 +46,10 @@ pub(super) struct Link {
     pub(super) owner: Option<Owner>,
     pub(super) endpoint: Arc<Endpoint>,
     pub(super) key: Key,
-    _task: AbortOnDropHandle<()>,
+    /// From then on, it is no longer shared between requests.
+    expires_at: Option<Instant>,
+    /// Sleeps until the endpoint is lost, so that no request needs a timer. It also runs a connection of HTTP/2.
+    watchdog: AbortOnDropHandle<()>,
 }
 
 /// The idle connections of one thread. They have no lease, so they do not delay a drain.
@@ -61,17 +75,56 @@ impl Link {
         endpoint: Arc<Endpoint>,
         key: Key,
         worker: Arc<Worker>,
-    ) -> hyper::Result<Self> {
-        let (sender, task) = Sender::start(key.1, &wire, worker).await?;
+    ) -> Result<Self, PeerError> {
+        let watched = wire.clone();
+        let lost = async move { until_lost(&[&watched], &worker).await };
+        let (sender, watchdog): (Box<dyn Upstream>, _) = if key.1 == Version::HTTP_2 {
+            let (sender, connection) = http2::connect(wire.clone()).await?;
+            // The request may still have to read what has arrived before the end of the connection.
+            let connection = connection.then(|_| pending());
+            let task = tokio::spawn(async move {
+                tokio::select! {
+                    biased;
+                    () = seldom(lost) => {}
+                    () = connection => {}
+                }
+            });
+            (Box::new(sender), task)
+        } else {
+            (
+                Box::new(Http1Peer::new(Box::new(wire.clone()))),
+                tokio::spawn(lost),
+            )
+        };
         Ok(Self {
+            expires_at: (endpoint.is_private() || endpoint.bypassed_host().is_some())
+                .then(|| Instant::now() + RELAYED_LIFETIME),
             sender,
             wire,
             is_trial: false,
             owner: None,
             endpoint,
             key,
-            _task: task,
+            watchdog: AbortOnDropHandle::new(watchdog),
         })
+    }
+
+    pub(super) fn is_lost(&self) -> bool {
+        self.watchdog.is_finished() || self.endpoint.fence.is_raised()
+    }
+
+    pub(super) fn poll_lost(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        if self.is_lost() {
+            return Poll::Ready(());
+        }
+        Pin::new(&mut self.watchdog).poll(cx).map(drop)
+    }
+
+    /// Whether an idle link can take a request. In HTTP/1.1, any byte before that request is an error.
+    pub(super) fn is_open(&self) -> bool {
+        self.sender.is_reusable()
+            && !self.is_lost()
+            && (self.key.1 == Version::HTTP_2 || self.wire.is_silent())
     }
 
     /// Records that the endpoint has kept the connection open after a response.
@@ -89,7 +142,7 @@ impl Link {
     }
 
     fn check_kept(&self) -> bool {
-        let is_open = self.sender.is_ready();
+        let is_open = self.is_open();
         if !is_open {
             self.note_closed();
         }
@@ -116,7 +169,7 @@ impl Pool {
             .find(Link::check_kept)
     }
 
-    /// Keeps or closes a connection whose response is complete.
+    /// Keeps or closes a connection whose request and response are complete.
     pub(super) fn put(&self, mut link: Link) {
         if let Some(owner) = link.owner {
             let admit = |link: &Link| {
@@ -129,7 +182,9 @@ impl Pool {
         let mut idle = lock(&self.idle);
         let is_surplus = std::mem::take(&mut link.is_trial)
             && idle.get(&link.key).is_some_and(|list| !list.is_empty());
+        let now = Instant::now();
         if !is_surplus
+            && link.expires_at.is_none_or(|at| now < at)
             && self.is_wanted(&link)
             && let Some(permit) = self.shared.room.take_spare()
         {
@@ -140,10 +195,10 @@ impl Pool {
             let list = idle.entry(link.key.clone()).or_default();
             list.push(Idle {
                 link,
-                since: Instant::now(),
+                since: now,
                 _permit: permit,
             });
-        } else if link.sender.is_ready() || link.wire.is_half_closed() {
+        } else {
             link.wire.close_in_order();
         }
     }
@@ -179,6 +234,6 @@ impl Pool {
     }
 
     fn is_wanted(&self, link: &Link) -> bool {
-        link.sender.is_ready() && !link.endpoint.is_leaving() && !self.parting.is_cancelled()
+        link.is_open() && !link.endpoint.is_leaving() && !self.parting.is_cancelled()
     }
 }

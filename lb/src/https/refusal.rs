@@ -1,17 +1,26 @@
 //! The error pages of the balancer. Anyone can read them, so they name no service and no address.
 
-use bytes::Bytes;
-use http_body_util::Full;
-use hyper::{
-    Response, StatusCode,
-    header::{HeaderValue, WWW_AUTHENTICATE},
+use hyper::StatusCode;
+
+use super::{headers, peer::PeerError};
+use crate::{
+    framing::{BodyLength, Fields, FramingError, Name, ResponseHead},
+    socket::ConnectError,
 };
 
-use crate::{pages::Answer, socket::ConnectError};
+/// A response of the balancer itself.
+pub(super) struct Page {
+    pub(super) head: ResponseHead,
+    pub(super) text: String,
+}
 
 /// Why a request gets no response from an endpoint.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Refusal {
+    #[error("the client has left")]
+    ClientLeft,
+    #[error("the balancer cannot read the request: {0}")]
+    Head(FramingError),
     #[error("the request needs exactly one valid Host header")]
     Host,
     #[error("the path of the request must begin with a slash")]
@@ -35,7 +44,7 @@ pub(super) enum Refusal {
     #[error(
         "the service sent no valid response ({0}): check its log, and that it speaks plain HTTP/1.1 on the target port, or HTTP/2 for gRPC"
     )]
-    Response(String),
+    Response(PeerError),
     #[error("the service did not begin its response within the route's response-timeout")]
     Late,
     #[error("this site needs a user name and a password")]
@@ -45,10 +54,15 @@ pub(super) enum Refusal {
 }
 
 impl Refusal {
-    pub(super) fn page(&self) -> Response<Full<Bytes>> {
+    pub(super) fn page(&self) -> Page {
         let status = match self {
-            Self::Host | Self::Path | Self::Body => StatusCode::BAD_REQUEST,
-            Self::Unsupported(_) => StatusCode::NOT_IMPLEMENTED,
+            Self::Head(FramingError::TooLarge) => StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE,
+            Self::Head(FramingError::OtherCoding) | Self::Unsupported(_) => {
+                StatusCode::NOT_IMPLEMENTED
+            }
+            Self::ClientLeft | Self::Head(_) | Self::Host | Self::Path | Self::Body => {
+                StatusCode::BAD_REQUEST
+            }
             Self::NoRedirect | Self::NoRoute => StatusCode::NOT_FOUND,
             Self::Misdirected | Self::Http2 => StatusCode::MISDIRECTED_REQUEST,
             Self::NoEndpoint => StatusCode::SERVICE_UNAVAILABLE,
@@ -57,25 +71,41 @@ impl Refusal {
             Self::Unauthorized => StatusCode::UNAUTHORIZED,
             Self::Forbidden => StatusCode::FORBIDDEN,
         };
-        let mut page =
-            Answer::plain(status, format!("{status}\nswarmlet: {self}\n")).into_response();
+        let mut page = Page::new(status, format!("{status}\nswarmlet: {self}\n"));
+        // After a new table, only a new connection may reach the right listener.
+        page.head.is_persistent = false;
         if matches!(self, Self::Unauthorized) {
-            let challenge =
-                HeaderValue::from_static(r#"Basic realm="restricted", charset="UTF-8""#);
-            page.headers_mut().insert(WWW_AUTHENTICATE, challenge);
+            page.head.fields.append(
+                Name::WwwAuthenticate,
+                br#"Basic realm="restricted", charset="UTF-8""#,
+            );
         }
         page
     }
 }
 
 /// The error of a connection to an endpoint.
-impl From<hyper::Error> for Refusal {
-    fn from(error: hyper::Error) -> Self {
-        let source = std::error::Error::source(&error);
-        // hyper calls the errors of an upload errors of its user.
-        if error.is_user() && source.is_some_and(|source| source.is::<std::io::Error>()) {
-            return Self::Body;
-        }
-        Self::Response(error.to_string())
+impl From<PeerError> for Refusal {
+    fn from(error: PeerError) -> Self {
+        Self::Response(error)
+    }
+}
+
+impl Page {
+    /// The text must not be empty.
+    pub(super) fn new(status: StatusCode, text: String) -> Self {
+        let fields = Fields::from_iter([
+            (Name::ContentType, "text/plain; charset=utf-8"),
+            (Name::ContentLength, &text.len().to_string()),
+        ]);
+        let mut head = ResponseHead::new(status, fields, BodyLength::Exact(text.len() as u64));
+        headers::to_client(&mut head);
+        Self { head, text }
+    }
+
+    pub(super) fn redirect(location: &str) -> Self {
+        let mut page = Self::new(StatusCode::PERMANENT_REDIRECT, format!("{location}\n"));
+        page.head.fields.append(Name::Location, location.as_bytes());
+        page
     }
 }

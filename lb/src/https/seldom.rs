@@ -1,10 +1,9 @@
 //! Keeps needless polls out of the way of requests.
 //!
-//! `select!` polls all its branches whenever one is woken, and hyper tries to read in each of its turns. Each request
-//! would thus take the locks of every timer, signal and socket of its two connections, several times.
+//! `select!` polls all its branches whenever one is woken. Each request would thus take the locks of every timer and
+//! signal of its connection, several times.
 
 use std::{
-    cell::Cell,
     future::poll_fn,
     sync::{
         Arc,
@@ -13,67 +12,37 @@ use std::{
     task::{Context, Poll, Wake, Waker},
 };
 
-thread_local!(static IS_MUTED: Cell<bool> = const { Cell::new(false) });
-
-/// Repeats a pending poll only after its wake.
-#[derive(Default)]
-pub(super) struct PollFilter(Option<(Arc<Alarm>, Waker)>);
-
-/// The waker of a [`PollFilter`].
+/// Remembers a wake, and passes it on.
 struct Alarm {
     task: Waker,
     has_rung: AtomicBool,
 }
 
-/// Polls the future only if it has asked for that.
+/// Polls the future only if it has asked for that. It must stay in one task.
 pub(super) fn seldom<F: Future>(future: F) -> impl Future<Output = F::Output> {
-    let (mut future, mut filter) = (Box::pin(future), PollFilter::default());
-    poll_fn(move |cx| filter.poll(cx, |cx| future.as_mut().poll(cx)))
-}
-
-/// If `is_muted`, filters ignore the wakes that `run` causes.
-pub(super) fn muted<T>(is_muted: bool, run: impl FnOnce() -> T) -> T {
-    IS_MUTED.set(is_muted);
-    let result = run();
-    IS_MUTED.set(false);
-    result
-}
-
-impl PollFilter {
-    pub(super) fn poll<T>(
-        &mut self,
-        cx: &Context<'_>,
-        poll: impl FnOnce(&mut Context<'_>) -> Poll<T>,
-    ) -> Poll<T> {
-        // After an upgrade, another task may read the stream.
-        self.0
-            .take_if(|(alarm, _)| !alarm.task.will_wake(cx.waker()));
-        let (alarm, waker) = self.0.get_or_insert_with(|| {
-            let alarm = Arc::new(Alarm {
+    let (mut future, mut alarm) = (Box::pin(future), None);
+    poll_fn(move |cx| {
+        let alarm = alarm.get_or_insert_with(|| {
+            Arc::new(Alarm {
                 task: cx.waker().clone(),
                 has_rung: AtomicBool::new(true),
-            });
-            (Arc::clone(&alarm), alarm.into())
+            })
         });
         // The load is cheaper than the swap.
         if !alarm.has_rung.load(Ordering::Relaxed) || !alarm.has_rung.swap(false, Ordering::Acquire)
         {
             return Poll::Pending;
         }
-        let polled = poll(&mut Context::from_waker(waker));
-        if polled.is_ready() {
-            alarm.has_rung.store(true, Ordering::Release);
-        }
-        polled
-    }
+        future
+            .as_mut()
+            .poll(&mut Context::from_waker(&Arc::clone(alarm).into()))
+    })
 }
 
 impl Wake for Alarm {
     fn wake(self: Arc<Self>) {
-        if !IS_MUTED.get() {
-            self.has_rung.store(true, Ordering::Release);
-            self.task.wake_by_ref();
-        }
+        self.has_rung.store(true, Ordering::Release);
+        self.task.wake_by_ref();
     }
 }
 
@@ -97,8 +66,6 @@ mod tests {
                 }
                 let wakers: Vec<Waker> = polls.try_iter().collect();
                 assert_eq!(wakers.len(), 1);
-                muted(true, || wakers[0].wake_by_ref());
-                assert!(future.as_mut().poll(cx).is_pending() && polls.try_recv().is_err());
                 wakers[0].wake_by_ref();
             }
             Poll::Ready(())

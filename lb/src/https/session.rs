@@ -2,41 +2,38 @@
 
 use std::{
     future::poll_fn,
-    pin::{Pin, pin},
-    sync::{Arc, Mutex, atomic::Ordering},
+    pin::pin,
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicBool, Ordering},
+    },
+    task::{Poll, ready},
     time::Duration,
 };
 
-use hyper::{
-    Request,
-    body::{Body, Incoming},
-    header::HeaderValue,
-    server::conn::{http1, http2},
-    service::service_fn,
-    upgrade::OnUpgrade,
-};
-use hyper_util::rt::{TokioExecutor, TokioIo};
+use hyper::Method;
 use tokio::{
-    sync::{OwnedSemaphorePermit, Semaphore},
+    io::AsyncWriteExt,
+    sync::{Semaphore, SemaphorePermit},
     time::{Instant, sleep, timeout},
 };
 
 use super::{
     backlog::{Backlog, CONNECTION_WINDOW, STREAM_WINDOW},
     client::Client,
-    escaped::Escaped,
-    forward,
+    corked::Corked,
+    forward::{self, Answered},
     handshake::Protocol,
-    lock,
-    pool::Link,
+    http1::Http1Peer,
+    http2, lock,
+    peer::{Peer, PeerError},
+    refusal::Refusal,
     seldom::seldom,
     tunnel,
     wire::{Stream, Wire, until_lost},
 };
-use crate::{access::End, proxy::Addresses, room::Permit};
+use crate::{access::End, framing::MAX_HEAD_LEN, proxy::Addresses, room::Permit};
 
-/// Limit of hyper's buffers, and so of the head of a message. Common servers allow 8 to 32 KiB.
-pub(super) const BUFFER_LEN: usize = 64 * 1024;
 /// Concurrent requests of an HTTP/2 client: a gRPC channel with a thousand streams has room for further calls.
 const MAX_STREAMS: u32 = 1_280;
 /// Interval at which a waiting request checks for a spare descriptor, as the engines do.
@@ -46,14 +43,13 @@ const ROOM_PAUSE: Duration = Duration::from_millis(100);
 pub(super) struct Session {
     pub(super) client: Arc<Client>,
     pub(super) addresses: Addresses,
-    pub(super) forwarded_for: HeaderValue,
-    /// Set by the request that ends HTTP on this connection.
-    pub(super) upgrade: Mutex<Option<Upgrade>>,
-    /// The one descriptor for an endpoint that the client's permit includes.
-    descriptor: Arc<Semaphore>,
+    pub(super) forwarded_for: String,
+    protocol: Protocol,
+    /// The one descriptor for an endpoint that the client's permit includes. Only streams of HTTP/2 compete for it.
+    descriptor: Semaphore,
     activity: Mutex<Activity>,
-    /// Present in HTTP/2.
-    backlog: Option<Backlog>,
+    /// The connection ends after the requests in progress. Only its own task sets this, so it needs no wake.
+    is_closing: AtomicBool,
 }
 
 struct Activity {
@@ -61,18 +57,23 @@ struct Activity {
     last_end: Instant,
 }
 
-/// An upgrade, such as to WebSocket, that the endpoint has accepted.
-pub(super) struct Upgrade {
-    pub(super) client: OnUpgrade,
-    pub(super) endpoint: OnUpgrade,
-    pub(super) link: Link,
+/// A request in progress, and its permission to use one descriptor.
+pub(super) struct Turn<'a> {
+    session: &'a Session,
+    _own: Option<SemaphorePermit<'a>>,
+    _spare: Option<Permit>,
 }
 
-/// A request in progress, and its permission to use one descriptor.
-pub(super) struct Turn {
-    pub(super) session: Arc<Session>,
-    _own: Option<OwnedSemaphorePermit>,
-    _spare: Option<Permit>,
+/// How HTTP has ended on a connection.
+enum HttpEnd {
+    Closed,
+    /// The client has left, or has broken the protocol.
+    Abandoned,
+    Reset,
+    Upgraded {
+        client: Stream,
+        endpoint: Wire,
+    },
 }
 
 /// Serves requests until the connection ends.
@@ -83,138 +84,201 @@ pub(super) async fn serve(
     stream: Stream,
     wire: &Wire,
 ) -> End {
-    let source = addresses.source.ip().to_canonical().to_string();
     let session = Arc::new(Session {
         client: Arc::clone(client),
         addresses,
-        forwarded_for: source.try_into().expect("an IP address is ASCII"),
-        upgrade: Mutex::default(),
-        backlog: (protocol == Protocol::Http2).then(Backlog::default),
-        descriptor: Arc::new(Semaphore::new(1)),
+        forwarded_for: addresses.source.ip().to_canonical().to_string(),
+        protocol,
+        descriptor: Semaphore::new(1),
         activity: Mutex::new(Activity {
             requests: 0,
             last_end: Instant::now(),
         }),
+        is_closing: AtomicBool::new(false),
     });
-    let answer = |request: Request<Incoming>| {
-        let backlog = session.backlog.as_ref();
-        let entry = backlog
-            .filter(|_| !request.body().is_end_stream())
-            .map(Backlog::enter);
-        forward::answer(Arc::clone(&session), Box::new(request), entry)
+    // Boxed, so that a connection has only the memory of its own protocol.
+    let served = async {
+        if protocol == Protocol::Http2 {
+            Box::pin(session.serve_http2(stream, wire))
+                .await
+                .map_or(HttpEnd::Abandoned, |()| HttpEnd::Closed)
+        } else {
+            Box::pin(session.serve_http1(stream)).await
+        }
     };
-    let end = if protocol == Protocol::Http2 {
-        // Each request becomes a task, on the way to which its large future would be copied many times.
-        let service = service_fn(|request| Box::pin(answer(request)));
-        let connection = http2::Builder::new(TokioExecutor::new())
-            .max_concurrent_streams(MAX_STREAMS)
-            .initial_stream_window_size(STREAM_WINDOW)
-            .initial_connection_window_size(CONNECTION_WINDOW)
-            .max_header_list_size(BUFFER_LEN as u32)
-            .max_send_buf_size(BUFFER_LEN)
-            .serve_connection(TokioIo::new(stream), service);
-        session
-            .drive(
-                Box::pin(connection),
-                |one| one.graceful_shutdown(),
-                protocol,
-                wire,
+    let end = tokio::select! {
+        biased;
+        () = seldom(session.watch(wire)) => HttpEnd::Reset,
+        end = served => end,
+    };
+    match end {
+        HttpEnd::Closed => End::Closed,
+        // Many clients leave without `close_notify`.
+        HttpEnd::Abandoned if wire.is_half_closed() => End::Closed,
+        HttpEnd::Abandoned | HttpEnd::Reset => End::Reset,
+        HttpEnd::Upgraded {
+            client: near,
+            endpoint,
+        } => {
+            tunnel::relay(
+                (near, wire),
+                (Box::new(endpoint.clone()), &endpoint),
+                &client.worker,
             )
             .await
-    } else {
-        let connection = http1::Builder::new()
-            .title_case_headers(true)
-            .max_buf_size(BUFFER_LEN)
-            .header_read_timeout(None)
-            .serve_connection(TokioIo::new(Escaped::new(stream)), service_fn(answer))
-            .with_upgrades();
-        session
-            .drive(
-                Box::pin(connection),
-                |one| one.graceful_shutdown(),
-                protocol,
-                wire,
-            )
-            .await
-    };
-    let Some(upgrade) = lock(&session.upgrade).take() else {
-        return end;
-    };
-    let (Ok(near), Ok(far)) = (upgrade.client.await, upgrade.endpoint.await) else {
-        return End::Reset;
-    };
-    let (near, far) = (Box::new(TokioIo::new(near)), Box::new(TokioIo::new(far)));
-    tunnel::relay((near, wire), (far, &upgrade.link.wire), &client.worker).await
+        }
+    }
 }
 
 impl Session {
     /// Begins a request. If descriptors are scarce, the requests of a connection take turns.
-    pub(super) async fn turn(self: &Arc<Self>) -> Turn {
-        let descriptor = || Arc::clone(&self.descriptor);
-        let (mut own, mut spare) = (descriptor().try_acquire_owned().ok(), None);
-        while own.is_none() {
-            // The next step of a login needs the link of the last one, which may still take an upload.
-            if self.backlog.is_some() || !self.client.has_login.load(Ordering::Relaxed) {
-                spare = self.client.worker.shared.room.take_spare();
-            }
-            if spare.is_some() {
+    pub(super) async fn turn(&self) -> Turn<'_> {
+        let (mut own, mut spare) = (None, None);
+        while self.protocol == Protocol::Http2 && own.is_none() {
+            own = self.descriptor.try_acquire().ok();
+            spare = own
+                .is_none()
+                .then(|| self.client.worker.shared.room.take_spare())
+                .flatten();
+            if own.is_some() || spare.is_some() {
                 break;
             }
-            let waited = timeout(ROOM_PAUSE, descriptor().acquire_owned()).await;
+            let waited = Box::pin(timeout(ROOM_PAUSE, self.descriptor.acquire())).await;
             own = waited.ok().and_then(Result::ok);
         }
         lock(&self.activity).requests += 1;
         Turn {
-            session: Arc::clone(self),
+            session: self,
             _own: own,
             _spare: spare,
         }
     }
 
-    /// Runs hyper's connection. `close` makes it end after the requests in progress.
-    async fn drive<C: Future<Output = hyper::Result<()>>>(
-        &self,
-        mut connection: Pin<Box<C>>,
-        close: fn(Pin<&mut C>),
-        protocol: Protocol,
-        wire: &Wire,
-    ) -> End {
-        let (worker, wires) = (&self.client.worker, [wire]);
-        let mut lost = pin!(seldom(until_lost(&wires, worker)));
-        let mut is_closing = false;
-        let ended = loop {
-            let served = poll_fn(|cx| {
-                let polled = connection.as_mut().poll(cx);
-                if let Some(backlog) = &self.backlog {
-                    backlog.update(wire.take_received(), &self.client);
+    /// Whether the next response must announce the end of the connection. HTTP/2 has GOAWAY for that.
+    pub(super) fn is_ending(&self) -> bool {
+        self.protocol == Protocol::Http1
+            && (self.is_closing() || self.client.worker.parting.is_cancelled())
+    }
+
+    fn is_closing(&self) -> bool {
+        self.is_closing.load(Ordering::Relaxed)
+    }
+
+    async fn serve_http1(&self, stream: Stream) -> HttpEnd {
+        let mut peer = Http1Peer::new(stream);
+        loop {
+            let mut next = poll_fn(|cx| match peer.poll_request(cx) {
+                Poll::Pending if self.is_closing() && !peer.has_input() => Poll::Ready(Ok(None)),
+                polled => polled,
+            })
+            .await;
+            let answered = match &mut next {
+                Ok(Some(head)) => forward::answer(self, head, &mut peer).await,
+                Ok(None) => break,
+                Err(PeerError::Framing(error)) => {
+                    forward::send_page(self, Refusal::Head(*error).page(), &Method::GET, &mut peer)
                 }
-                polled
-            });
-            tokio::select! {
-                biased;
-                ended = served => break ended,
-                () = &mut lost => return End::Reset,
-                () = seldom(self.until_unwanted(protocol)), if !is_closing => {
-                    close(connection.as_mut());
-                    is_closing = true;
-                }
-                // The client does not complete a head, or ignores the close.
-                () = self.until_idle(worker.shared.timeouts.request), if is_closing => return End::Reset,
+                Err(_) => return HttpEnd::Abandoned,
+            };
+            if matches!(answered, Answered::BrokenOff) {
+                let end = if peer.is_sending() {
+                    HttpEnd::Reset
+                } else {
+                    HttpEnd::Abandoned
+                };
+                // The client gets the beginning of the response, if that needs no wait.
+                poll_fn(|cx| Poll::Ready(peer.poll_flush(cx).is_ready())).await;
+                return end;
             }
+            if poll_fn(|cx| peer.poll_flush(cx)).await.is_err() {
+                return HttpEnd::Reset;
+            }
+            if let Answered::Upgraded(endpoint) = answered {
+                return HttpEnd::Upgraded {
+                    client: peer.into_stream(),
+                    endpoint,
+                };
+            }
+            if !peer.end_request() {
+                break;
+            }
+        }
+        peer.into_stream()
+            .shutdown()
+            .await
+            .map_or(HttpEnd::Abandoned, |()| HttpEnd::Closed)
+    }
+
+    async fn serve_http2(self: &Arc<Self>, stream: Stream, wire: &Wire) -> Result<(), PeerError> {
+        let (stream, backlog) = (Corked::new(stream), Backlog::default());
+        let mut served = pin!(self.accept_streams(stream.clone(), &backlog));
+        poll_fn(|cx| {
+            let polled = served.as_mut().poll(cx);
+            backlog.update(wire.take_received(), &self.client);
+            if polled.is_pending() {
+                ready!(stream.poll_send(cx))?;
+            }
+            polled
+        })
+        .await
+    }
+
+    /// Each stream has a task, which ends when the connection is dropped.
+    async fn accept_streams(
+        self: &Arc<Self>,
+        stream: Corked,
+        backlog: &Backlog,
+    ) -> Result<(), PeerError> {
+        let mut connection = Box::pin(
+            h2::server::Builder::new()
+                .max_concurrent_streams(MAX_STREAMS)
+                .initial_window_size(STREAM_WINDOW)
+                .initial_connection_window_size(CONNECTION_WINDOW)
+                .max_header_list_size(MAX_HEAD_LEN as u32)
+                .max_send_buffer_size(http2::SEND_BUFFER_LEN)
+                .handshake(stream),
+        )
+        .await?;
+        let mut has_sent_goaway = false;
+        poll_fn(|cx| {
+            if self.is_closing() && !std::mem::replace(&mut has_sent_goaway, true) {
+                connection.graceful_shutdown();
+            }
+            while let Some((request, respond)) = ready!(connection.poll_accept(cx)).transpose()? {
+                let (mut head, mut peer) = http2::accept(request, respond, backlog);
+                let session = Arc::clone(self);
+                // Without the box, tokio would copy the large future several times.
+                tokio::spawn(Box::pin(async move {
+                    // The reset of a stream may have arrived together with its head.
+                    if poll_fn(|cx| Poll::Ready(peer.poll_gone(cx)))
+                        .await
+                        .is_pending()
+                    {
+                        forward::answer(&session, &mut head, &mut peer).await;
+                    }
+                }));
+            }
+            Poll::Ready(Ok(()))
+        })
+        .await
+    }
+
+    /// Closes a connection that is no longer wanted, and returns if it must be reset.
+    async fn watch(&self, wire: &Wire) {
+        let (worker, wires) = (&self.client.worker, [wire]);
+        let overdue = async {
+            self.until_unwanted().await;
+            self.is_closing.store(true, Ordering::Relaxed);
+            // The client does not complete a head, or ignores the close.
+            self.until_idle(worker.shared.timeouts.request).await;
         };
-        let Err(error) = ended else {
-            return End::Closed;
-        };
-        tracing::debug!(port = %self.client.gate.port.listen(), ?error, "connection failed");
-        // hyper has answered a malformed request, or the client has left without `close_notify`.
-        if wire.is_half_closed() && !error.is_user() {
-            End::Closed
-        } else {
-            End::Reset
+        tokio::select! {
+            () = until_lost(&wires, worker) => {}
+            () = overdue => {}
         }
     }
 
-    async fn until_unwanted(&self, protocol: Protocol) {
+    async fn until_unwanted(&self) {
         let worker = &self.client.worker;
         let timeouts = &worker.shared.timeouts;
         let idle = async {
@@ -225,7 +289,9 @@ impl Session {
         };
         // HTTP/2 can close without losing a request. With HTTP/1.1 a request may be on its way,
         // so the next response announces the close, and only a silent client is closed without.
-        if worker.parting.run_until_cancelled(idle).await.is_none() && protocol == Protocol::Http1 {
+        if worker.parting.run_until_cancelled(idle).await.is_none()
+            && self.protocol == Protocol::Http1
+        {
             self.until_idle(timeouts.parting).await;
         }
     }
@@ -244,7 +310,7 @@ impl Session {
     }
 }
 
-impl Drop for Turn {
+impl Drop for Turn<'_> {
     fn drop(&mut self) {
         let mut activity = lock(&self.session.activity);
         activity.requests -= 1;

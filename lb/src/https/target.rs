@@ -2,10 +2,11 @@
 
 use std::{net::IpAddr, sync::Arc};
 
-use hyper::{HeaderMap, Uri, header::HeaderValue, http::uri::PathAndQuery};
+use hyper::{Uri, http::uri::PathAndQuery};
 
 use super::{cookie::Cookie, forwarded, refusal::Refusal, session::Session};
 use crate::{
+    framing::Fields,
     port::Port,
     route::strip,
     table::{self, Listener},
@@ -24,7 +25,7 @@ pub(super) enum Target {
 pub(super) struct Route {
     pub(super) port: Arc<Port>,
     /// The prefix, if endpoints get paths without it.
-    pub(super) stripped: Option<HeaderValue>,
+    pub(super) stripped: Option<String>,
     pub(super) settings: table::Route,
     cookies: Option<[Cookie; 2]>,
 }
@@ -40,10 +41,9 @@ impl Target {
         }
         let settings = listener.route.clone().unwrap_or_default();
         let strips = settings.strip_path && !settings.path.is_empty();
-        let prefix = HeaderValue::from_str(&settings.path).ok();
         Self::Http(Arc::new(Route {
             port,
-            stripped: prefix.filter(|_| strips),
+            stripped: strips.then(|| settings.path.clone()),
             cookies: settings.cookie.then(|| Cookie::pair(&listener.service)),
             settings,
         }))
@@ -72,19 +72,19 @@ impl Route {
     }
 
     /// See [`forwarded::client`].
-    pub(super) fn client(&self, headers: &HeaderMap, peer: IpAddr) -> Option<IpAddr> {
+    pub(super) fn client(&self, headers: &Fields, peer: IpAddr) -> Option<IpAddr> {
         forwarded::client(headers, peer, |address| self.trusts(address))
     }
 
     /// Whether the client has used HTTPS, to this balancer or to a trusted proxy.
-    pub(super) fn is_https(&self, headers: &HeaderMap, session: &Session) -> bool {
+    pub(super) fn is_https(&self, headers: &Fields, session: &Session) -> bool {
         let told =
             forwarded::is_https(headers).filter(|_| self.trusts(session.addresses.source.ip()));
         told.unwrap_or(session.client.is_tls)
     }
 
     /// `None` without sticky sessions.
-    pub(super) fn cookie(&self, headers: &HeaderMap, session: &Session) -> Option<&Cookie> {
+    pub(super) fn cookie(&self, headers: &Fields, session: &Session) -> Option<&Cookie> {
         Some(&self.cookies.as_ref()?[usize::from(self.is_https(headers, session))])
     }
 

@@ -1,4 +1,4 @@
-//! A TCP connection that stays accessible while rustls or hyper use it: to count its bytes, to
+//! A connection that stays accessible while rustls or h2 use it: to count its bytes, to
 //! watch its silence, and to decide how it closes.
 
 use std::{
@@ -11,8 +11,9 @@ use std::{
 
 use bytes::Bytes;
 use futures_util::future::OptionFuture;
+use rustix::net::{RecvFlags, recv};
 use tokio::{
-    io::{AsyncRead, AsyncWrite, ReadBuf},
+    io::{AsyncRead, AsyncWrite, Interest, ReadBuf},
     net::TcpStream,
     time::{Instant, sleep, timeout},
 };
@@ -20,6 +21,7 @@ use tokio::{
 use super::{client::Client, lock, worker::Worker};
 use crate::{
     connection::{Finding, Moved},
+    extension::Transport,
     port::{Endpoint, Lease, Presence},
     proxy::Addresses,
 };
@@ -29,7 +31,7 @@ const LINGER: Duration = Duration::from_secs(2);
 /// Up to this length, a copy of a message's parts costs less than `writev` does.
 const JOINED_LEN: usize = 2048;
 
-/// Any stream of bytes. With a single type, hyper is in the program only once.
+/// Any stream of bytes. With a single type, h2 is in the program only once.
 pub(super) type Stream = Box<dyn Duplex>;
 
 pub(super) trait Duplex: AsyncRead + AsyncWrite + Send + Unpin {}
@@ -42,7 +44,7 @@ pub(super) struct Wire(Arc<Mutex<State>>);
 
 /// The socket is dropped before the lease, whose end reports the endpoint as drained.
 struct State {
-    socket: TcpStream,
+    socket: Box<dyn Transport>,
     /// `None` for the connection of a client.
     endpoint: Option<Arc<Endpoint>>,
     /// The present user of a connection to an endpoint.
@@ -57,7 +59,7 @@ struct State {
 
 impl Wire {
     /// The socket must have [`reset_when_closed`](crate::socket::reset_when_closed).
-    pub(super) fn new(socket: TcpStream) -> Self {
+    pub(super) fn new(socket: Box<dyn Transport>) -> Self {
         let now = Instant::now();
         Self(Arc::new(Mutex::new(State {
             socket,
@@ -73,14 +75,15 @@ impl Wire {
     }
 
     /// A wire that is lost once its endpoint is fenced.
-    pub(super) fn to_endpoint(socket: TcpStream, endpoint: &Arc<Endpoint>) -> Self {
+    pub(super) fn to_endpoint(socket: Box<dyn Transport>, endpoint: &Arc<Endpoint>) -> Self {
         let wire = Self::new(socket);
         lock(&wire.0).endpoint = Some(Arc::clone(endpoint));
         wire
     }
 
     pub(super) fn addresses(&self) -> io::Result<Addresses> {
-        let socket = &lock(&self.0).socket;
+        let state = lock(&self.0);
+        let socket = state.socket.socket();
         Ok(Addresses {
             source: socket.peer_addr()?,
             destination: socket.local_addr()?,
@@ -88,7 +91,7 @@ impl Wire {
     }
 
     pub(super) fn presence(&self) -> Presence {
-        Presence::of(&lock(&self.0).socket)
+        Presence::of(lock(&self.0).socket.socket())
     }
 
     /// Makes the next read begin with these bytes.
@@ -122,12 +125,17 @@ impl Wire {
     }
 
     /// Waits until nothing was sent for this long, from now on.
-    pub(super) async fn until_nothing_is_sent(&self, limit: Duration) {
+    pub(super) async fn until_nothing_is_sent(self, limit: Duration) {
         let mut left = limit;
         while !left.is_zero() {
             sleep(left).await;
             left = limit.saturating_sub(lock(&self.0).sent_at.elapsed());
         }
+    }
+
+    /// Whether nothing has arrived on an idle connection, not even its end. A silent one needs no system call.
+    pub(super) fn is_silent(&self) -> bool {
+        lock(&self.0).socket.is_silent()
     }
 
     /// Whether at least one side has sent its FIN.
@@ -137,8 +145,7 @@ impl Wire {
 
     /// Lets the kernel deliver the unsent bytes and a FIN when the wire is dropped.
     pub(super) fn close_in_order(&self) {
-        // If this fails, the connection is reset, which is the safe outcome.
-        let _ = rustix::net::sockopt::set_socket_linger(&lock(&self.0).socket, None);
+        lock(&self.0).socket.close_in_order();
     }
 
     /// Discards what the peer still sends, and closes in order. A close with unread bytes is a
@@ -150,7 +157,8 @@ impl Wire {
     }
 
     fn inspect(&self, worker: &Worker) -> Finding {
-        let socket = &lock(&self.0).socket;
+        let state = lock(&self.0);
+        let socket = state.socket.socket();
         // No read reports the error of a socket whose peer has already sent its FIN.
         if !matches!(socket.take_error(), Ok(None)) {
             return Finding::Dead;
@@ -287,14 +295,30 @@ impl AsyncWrite for Wire {
         true
     }
 
-    fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Poll::Ready(Ok(()))
+    fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut lock(&self.0).socket).poll_flush(cx)
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let mut state = lock(&self.0);
         state.is_half_closed = true;
         Pin::new(&mut state.socket).poll_shutdown(cx)
+    }
+}
+
+impl Transport for TcpStream {
+    fn socket(&self) -> &TcpStream {
+        self
+    }
+
+    fn is_silent(&self) -> bool {
+        let peek = || Ok(recv(self, &mut [0; 1], RecvFlags::PEEK)?);
+        matches!(self.try_io(Interest::READABLE, peek), Err(error) if error.kind() == io::ErrorKind::WouldBlock)
+    }
+
+    fn close_in_order(&mut self) {
+        // If this fails, the connection is reset, which is the safe outcome.
+        let _ = rustix::net::sockopt::set_socket_linger(&*self, None);
     }
 }
 

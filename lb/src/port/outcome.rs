@@ -56,7 +56,7 @@ pub(crate) enum UploadState {
     Broken,
 }
 
-/// Shares the state of an upload: the task of the endpoint's connection carries it, and not that of the request.
+/// Shares the state of an upload with the readers of the endpoint's open requests.
 #[derive(Debug, Clone)]
 pub(crate) struct UploadProgress(Arc<Mutex<UploadState>>);
 

@@ -14,7 +14,12 @@ pub(crate) fn is_prefix(prefix: &str) -> bool {
 
 /// Removes the segments `.` and `..` (RFC 3986, section 5.2.4), also if their dots are encoded.
 pub(crate) fn resolve(path: &str) -> Cow<'_, str> {
-    let has_dots = |segments: &&str| segments.split('/').any(|one| dots(one) > 0);
+    let has_dots = |segments: &&str| {
+        path.as_bytes()
+            .windows(2)
+            .any(|pair| matches!(pair, b"/." | b"/%"))
+            && segments.split('/').any(|one| dots(one) > 0)
+    };
     let Some(segments) = path.strip_prefix('/').filter(has_dots) else {
         return Cow::Borrowed(path);
     };

@@ -89,26 +89,6 @@ fn path(segments: &'static [&'static str], least: usize) -> impl Strategy<Value 
     })
 }
 
-/// A request that the client sends, and the same as hyper must get it.
-fn request() -> impl Strategy<Value = (String, String)> {
-    let body = "(GET /\\?\"<> HTTP/1\\.1\r\n|\r\n|[a\"<0]){0,6}";
-    ("[a\"<]{0,4}", body, any::<bool>()).prop_map(|(query, body, is_chunked)| {
-        let len = body.len();
-        let rest = match (is_chunked, len) {
-            (false, _) => format!("content-LENGTH:  {len}\r\n\r\n{body}"),
-            (true, 0) => "Transfer-Encoding: chunked\r\n\r\n0\r\n\r\n".to_owned(),
-            (true, _) => format!(
-                "Transfer-Encoding: chunked\r\n\r\n{len:X};a=\"b\"\r\n{body}\r\n0\r\nA: ?\"\r\n\r\n"
-            ),
-        };
-        let with = |query: &str| {
-            format!("PUT /\"?{query} HTTP/1.1\r\nUpgrade: h2c\r\nEtag: ?\"<\r\n{rest}")
-        };
-        let escaped = query.replace('"', "%22").replace('<', "%3C");
-        (with(&query), with(&escaped))
-    })
-}
-
 proptest! {
     #[test]
     fn the_best_matching_route_wins(
@@ -138,16 +118,5 @@ proptest! {
     ) {
         let long = format!("{before}{detour}{after}");
         prop_assert_eq!(resolve(&long).into_owned(), before + &after);
-    }
-
-    #[test]
-    fn only_request_lines_are_escaped(requests in vec(request(), 1..5), piece in 1..200_usize) {
-        let (sent, expected): (String, String) = requests.into_iter().unzip();
-        let tunnel = "GET / HTTP/1.1\r\nUpgrade: websocket\r\n\r\nGET /?\" HTTP/1.1\r\n";
-        let (mut escaper, mut found) = (Escaper::default(), Vec::new());
-        for bytes in (sent + tunnel).as_bytes().chunks(piece) {
-            found.extend(escaper.escape(bytes).unwrap_or_else(|| bytes.to_vec()));
-        }
-        prop_assert_eq!(String::from_utf8(found).unwrap(), expected + tunnel);
     }
 }
