@@ -1,6 +1,7 @@
 //! Ports that end TLS. This file has the set-up.
 
 mod endpoints;
+mod framing;
 mod guards;
 mod handshakes;
 mod limits;

@@ -167,3 +167,41 @@ async fn only_guarded_responses_are_kept_from_shared_caches() {
         assert_eq!(found, expected.to_lowercase());
     }
 }
+
+#[tokio::test]
+async fn only_the_token_of_an_open_order_passes_redirects_and_guards() {
+    let (mut site, port) = (Site::start().await, own_port());
+    site.table.redirects = vec![Redirect {
+        listen: port.into(),
+        to: site.port.into(),
+    }];
+    site.table
+        .http_challenges
+        .insert("a.test".to_owned(), "token.key".to_owned());
+    site.edit_route(ask_for_password).await;
+    let plain = async |url: &str| {
+        fetch(
+            TcpStream::connect((own_ip(), port)).await.unwrap(),
+            url,
+            &[],
+        )
+        .await
+    };
+    let url = "A.test:80/.well-known/acme-challenge/token";
+    assert!(plain(url).await.ends_with("\r\n\r\ntoken.key"));
+    assert!(
+        fetch(site.http1().await, url, &[])
+            .await
+            .ends_with("\r\n\r\ntoken.key")
+    );
+    assert_has(&plain(&url.replace("A.", "b.")).await, "1.1 404");
+    for other in ["", "toke", "token.key", "token/", "token/../../../admin"]
+        .map(|token| url.replace("token", token))
+    {
+        assert_has(&plain(&other).await, "1.1 308");
+        assert_has(&fetch(site.http1().await, &other, &[]).await, "1.1 401");
+    }
+    site.table.http_challenges.clear();
+    site.apply().await;
+    assert_has(&plain(url).await, "1.1 308");
+}

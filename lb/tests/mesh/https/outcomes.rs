@@ -128,3 +128,35 @@ async fn a_request_is_unanswered_once_if_its_client_gives_up_or_waits_for_long()
     assert_eq!(site.bad_requests_among(3).await, 3);
     assert_eq!(site.served().await.requests.by_class, [0, 1, 0, 2, 0]);
 }
+
+#[tokio::test]
+async fn each_failed_request_has_its_reason_and_its_endpoint() {
+    let (mut site, refusing) = (Site::start().await, crate::support::Refusing::new());
+    for (count, response) in (1..).zip([ERROR, "SSH-2.0\r\n", STREAM]) {
+        let (_near, mut far, _) = site.begin(GET).await;
+        send(&mut far, response).await;
+        drop(far);
+        site.bad_requests_among(count).await;
+    }
+    site.set_endpoints(vec![ready("b", refusing.address)]).await;
+    get(&mut site.http1().await, "a.test").await;
+    let found = site
+        .mesh
+        .client
+        .requests(RequestQuery::default())
+        .await
+        .unwrap();
+    assert_eq!(
+        Vec::from_iter(
+            found
+                .iter()
+                .map(|request| format!("{} {}", request.endpoint, request.reason))
+        ),
+        [
+            "a the task responded with 500",
+            "a no valid response: invalid HTTP version",
+            "a the response broke off: connection closed before the message was complete",
+            "b cannot connect: connection refused",
+        ]
+    );
+}

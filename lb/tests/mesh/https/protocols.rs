@@ -29,8 +29,18 @@ async fn passthrough_forwards_every_byte_and_no_request_of_another_name() {
     site.add("b.test", other.address);
     site.table.listeners[0].endpoints[0].proxy_protocol = Some(Version::V1);
     site.edit_route(|route| route.passthrough = true).await;
-    for (alpn, segment_len) in [("h2", 7), ("acme-tls/1", 9_000)] {
-        let (mut near, sent) = (site.tcp().await, [hello(alpn), vec![23; 5_000]].concat());
+    // TLS 1.0 has no list of signature algorithms, which rustls demands.
+    let old = [
+        &b"\x16\x03\x01\0\x3e\x01\0\0\x3a\x03\x01"[..],
+        &[7; 32],
+        b"\0\0\x02\0\x2f\x01\0\0\x0f\0\0\0\x0b\0\x09\0\0\x06a.test",
+    ];
+    for (hello, segment_len) in [
+        (hello("h2"), 7),
+        (hello("acme-tls/1"), 9_000),
+        (old.concat(), 7),
+    ] {
+        let (mut near, sent) = (site.tcp().await, [hello, vec![23; 5_000]].concat());
         near.set_nodelay(true).unwrap();
         for segment in sent.chunks(segment_len) {
             near.write_all(segment).await.unwrap();

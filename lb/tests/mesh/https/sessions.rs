@@ -17,6 +17,10 @@ impl Browser {
     async fn visit(&mut self, site: &Site) -> char {
         let header = format!("Cookie: other=1; {}", self.cookie);
         let response = fetch(site.tcp().await, "a.test/", &[&header]).await;
+        assert_eq!(
+            response.contains("Set-Cookie"),
+            response.contains("Cache-Control: private")
+        );
         if let Some((_, set)) = response.split_once("Set-Cookie: ") {
             let set = set.split(';').next().unwrap();
             assert_ne!(set, self.cookie);
