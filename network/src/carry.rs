@@ -7,6 +7,7 @@
 //!
 //! Both directions run in one task and share no lock. They move bulk data in [turns](turn).
 
+mod framed;
 mod plain;
 mod turn;
 
@@ -21,6 +22,7 @@ use tokio::net::TcpStream;
 use self::turn::{Quota, Turns, in_turns};
 use crate::buffer::{Buffer, Size};
 
+pub(crate) use framed::Framed;
 pub(crate) use plain::forward;
 
 /// The length that stands for a reset.
@@ -93,6 +95,8 @@ struct Back {
     received: Option<(Buffer, Range<usize>)>,
     quota: Quota,
     must_shut_down: bool,
+    /// The socket was reset. What it has received before is still passed on: it may explain why an upload was refused.
+    has_write_failed: bool,
     /// The last frame was received.
     has_ended: bool,
 }
@@ -163,6 +167,7 @@ where
             let read = ready!(Pin::new(&mut *self.socket).poll_read(cx, &mut free));
             let len = free.filled().len();
             match read {
+                Ok(()) if len == 0 && self.back.has_write_failed => self.is_reset = true,
                 Ok(()) if len == 0 => self.out.end(0),
                 Ok(()) => {
                     self.out.send(buffer, len);
@@ -229,6 +234,7 @@ where
         while let Some((buffer, pending)) = &mut self.back.received
             && pending.start < pending.end
             && !self.is_reset
+            && !self.back.has_write_failed
         {
             match ready!(Pin::new(&mut *self.socket).poll_write(cx, &buffer[pending.clone()])) {
                 Ok(written) if written > 0 => {
@@ -239,7 +245,7 @@ where
                 _ if self.out.has_ended => {
                     return Poll::Ready(Err(io::ErrorKind::ConnectionReset.into()));
                 }
-                _ => self.is_reset = true,
+                _ => self.back.has_write_failed = true,
             }
         }
         self.back.received = None;

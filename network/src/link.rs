@@ -215,6 +215,12 @@ impl Links {
 }
 
 impl Link {
+    /// Lets the calling runtime wait for the events of the socket.
+    pub(crate) fn move_to_current_runtime(mut self) -> io::Result<Self> {
+        self.stream = self.stream.move_to_current_runtime()?;
+        Ok(self)
+    }
+
     /// Makes the link available for the next connection. Call this only after both directions of
     /// the last one have ended.
     pub(crate) fn give_back(self) {

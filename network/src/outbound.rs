@@ -1,6 +1,7 @@
 //! Brings connections of this host's containers to their tasks.
 
 mod activity;
+mod lent;
 mod peers;
 mod published;
 

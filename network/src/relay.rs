@@ -17,7 +17,7 @@ use rustls::ClientConfig;
 use serde::{Deserialize, Serialize};
 use swarmlet_lb::choice::{Chooser, Failure};
 use swarmlet_lb::table::{Endpoint, EndpointState, ListenAddress, Listener};
-use swarmlet_lb::{Connecting, Extension};
+use swarmlet_lb::{Connecting, Extension, Opening, Transport};
 use swarmlet_proto::identity::Identity;
 use swarmlet_proto::tls::{self, TlsError};
 use tokio::runtime::Runtime;
@@ -211,6 +211,24 @@ impl Extension for Relay {
         // There is no answer only while the process ends.
         Some(Box::pin(async {
             answer.await.unwrap_or(Err(Failure::Local))
+        }))
+    }
+
+    fn open(&self, host: &str, endpoint: &str, address: SocketAddr) -> Option<Opening> {
+        let published = self
+            .published
+            .reaches(host)
+            .then(|| Arc::clone(&self.published))?;
+        let (reply, answer) = oneshot::channel();
+        let lend = published.lend(host.to_owned(), endpoint.to_owned(), address.port(), reply);
+        self.connections
+            .spawn_on(lend, self.runtime.as_ref()?.handle());
+        Some(Box::pin(async {
+            let lent = answer.await.unwrap_or(Err(Failure::Local))?;
+            Ok(
+                Box::new(lent.move_to_current_runtime().ok_or(Failure::Local)?)
+                    as Box<dyn Transport>,
+            )
         }))
     }
 

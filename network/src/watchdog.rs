@@ -38,6 +38,11 @@ impl Watchdog {
         }
     }
 
+    /// Drops the timer, which belongs to a runtime. The next write starts another.
+    pub(crate) fn stop(&mut self) {
+        self.next_check = None;
+    }
+
     /// Like [`Watchdog::check`], for a socket that is about to get bytes.
     pub(crate) fn before_write(
         &mut self,

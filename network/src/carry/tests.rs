@@ -1,3 +1,4 @@
+use std::future::poll_fn;
 use std::time::Duration;
 
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream, duplex};
@@ -170,4 +171,77 @@ async fn bytes_do_not_wait_for_the_rest_of_their_frame() {
     far.write_all(&[0, 0, 1, 0, 7]).await.unwrap();
     let first = timeout(PATIENCE, client.read_u8()).await.unwrap();
     assert_eq!(first.unwrap(), 7);
+}
+
+/// Reads to the end.
+async fn receive_framed(framed: &mut Framed, link: &mut Link) -> (Vec<u8>, io::Result<()>) {
+    let (mut all, mut room) = (Vec::new(), [0; 1000]);
+    loop {
+        let mut part = ReadBuf::new(&mut room);
+        let read = timeout(
+            PATIENCE,
+            poll_fn(|cx| framed.poll_read(link, cx, &mut part)),
+        )
+        .await
+        .unwrap();
+        if part.filled().is_empty() {
+            return (all, read);
+        }
+        all.extend(part.filled());
+    }
+}
+
+async fn send(framed: &mut Framed, link: &mut Link, mut bytes: &[u8]) {
+    while !bytes.is_empty() {
+        let slices = [&bytes[..1], &[], &bytes[1..]].map(io::IoSlice::new);
+        bytes = &bytes[poll_fn(|cx| framed.poll_write(link, cx, &slices))
+            .await
+            .unwrap()..];
+    }
+    poll_fn(|cx| framed.poll_flush(link, cx)).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_framed_link_passes_on_bytes_and_the_kind_of_end_and_is_free_afterwards() {
+    let (mut near, mut far) = duplex(1021);
+    let bulk: Vec<u8> = (0..=250).cycle().take(300_000).collect();
+    for end in [Ended::Closed, Ended::Reset, Ended::Closed] {
+        let (to_server, mut server) = tcp_pair().await;
+        let (half, mut framed, mut arrived) = (
+            relay(to_server, far),
+            Framed::default(),
+            vec![0; bulk.len()],
+        );
+        let echo = async {
+            server.read_exact(&mut arrived).await.unwrap();
+            server.write_all(&arrived).await.unwrap();
+            server.shutdown().await.unwrap();
+            server.read(&mut [0]).await.is_ok()
+        };
+        let user = async {
+            send(&mut framed, &mut near, &bulk).await;
+            let (echoed, result) = receive_framed(&mut framed, &mut near).await;
+            assert!(echoed == bulk && result.is_ok() && !framed.is_between_frames());
+            framed.finish(&mut near, end).await
+        };
+        assert_eq!(tokio::join!(echo, user), (end == Ended::Closed, true));
+        far = half.await.unwrap().0;
+    }
+}
+
+#[tokio::test]
+async fn the_last_words_of_a_server_arrive_before_its_reset_although_a_write_finds_it_first() {
+    let ((mut near, far), (to_server, mut server)) = (duplex(1024), tcp_pair().await);
+    let mut framed = Framed::default();
+    send(&mut framed, &mut near, b"upload").await;
+    to_server.writable().await.unwrap();
+    server.write_all(b"too large").await.unwrap();
+    reset(&server);
+    drop(server);
+    let _half = relay(to_server, far);
+    let (answer, end) = receive_framed(&mut framed, &mut near).await;
+    assert_eq!(
+        (&answer[..], end.unwrap_err().kind()),
+        (&b"too large"[..], io::ErrorKind::ConnectionReset)
+    );
 }

@@ -34,8 +34,13 @@ impl Watched {
 
     /// Whether there is nothing to read, not even the end.
     pub(super) fn is_silent(&self) -> bool {
-        let next = self.socket.try_read(&mut [0]);
-        matches!(next, Err(error) if error.kind() == io::ErrorKind::WouldBlock)
+        swarmlet_lb::Transport::is_silent(&self.socket)
+    }
+
+    pub(super) fn move_to_current_runtime(mut self) -> io::Result<Self> {
+        self.socket = TcpStream::from_std(self.socket.into_std()?)?;
+        self.watchdog.stop();
+        Ok(self)
     }
 
     /// Appends received bytes, and returns their number: 0 at the end.

@@ -97,16 +97,21 @@ impl Stream {
         self.common().peer_certificates().unwrap_or_default()
     }
 
-    pub(super) fn socket(&self) -> &TcpStream {
+    pub(crate) fn socket(&self) -> &TcpStream {
         self.socket.socket()
     }
 
     /// Whether the other side has sent nothing, not even the end.
-    pub(super) fn is_silent(&self) -> bool {
+    pub(crate) fn is_silent(&self) -> bool {
         self.socket.is_silent()
             && self.bytes.received.is_empty()
             && self.bytes.unread.is_empty()
             && !self.has_ended
+    }
+
+    pub(super) fn move_to_current_runtime(mut self: Box<Self>) -> io::Result<Box<Self>> {
+        self.socket = self.socket.move_to_current_runtime()?;
+        Ok(self)
     }
 
     fn new(tls: Tls, socket: Watched) -> Box<Self> {

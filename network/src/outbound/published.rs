@@ -16,6 +16,8 @@
 //!    It treats the socket like a direct connection. Retries, health, drain and PROXY headers are therefore the same.
 //! 4. The balancer tries a task port of the host twice a second. Once this succeeds, new connections are direct again.
 //!
+//! The threads for HTTPS and routes need no socket, so they get the link itself (`lent.rs`).
+//!
 //! `lb/src/balancer/way.rs` decides this for each host. `Extension::connect` is the balancer's interface to the relay.
 //!
 //! Private ports have no task port, so their connections always take this way, and their datagrams a [`tunnel`].
@@ -31,6 +33,7 @@ use tokio::net::{TcpStream, UdpSocket};
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
+use super::lent::LentLink;
 use super::{Outbound, Path, accepted, ask};
 use crate::judge::End;
 use crate::link::{Link, Links};
@@ -108,6 +111,29 @@ impl Published {
             Err(failure) => {
                 let _ = reply.send(Err(failure));
             }
+        }
+    }
+
+    /// Like [`Published::serve`], but lends the link to the balancer. It is the only descriptor, and the balancer has
+    /// counted it.
+    pub(crate) async fn lend(
+        self: Arc<Self>,
+        node: String,
+        task: String,
+        task_port: u16,
+        mut reply: oneshot::Sender<Result<LentLink, Failure>>,
+    ) {
+        let opened = tokio::select! {
+            opened = Box::pin(self.open(Kind::Published, &node, task, task_port)) => opened,
+            () = reply.closed() => return,
+        };
+        // If the balancer has just given up, the link returns at once.
+        match opened.map(LentLink::new) {
+            Ok((lent, taken_back)) => {
+                drop(reply.send(Ok(lent)));
+                taken_back.await;
+            }
+            Err(failure) => drop(reply.send(Err(failure))),
         }
     }
 
