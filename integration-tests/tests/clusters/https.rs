@@ -1,6 +1,8 @@
 //! HTTPS as a user sets it up: ports 443 and 80, a Compose file, and curl. The authority is Pebble, the test server of
 //! Let's Encrypt.
 
+mod bypass;
+
 use std::path::Path;
 use std::{fs, thread};
 
