@@ -84,7 +84,8 @@ pub(crate) fn output(command: &mut Command) -> Result<String> {
 /// Makes a file with a key and a self-signed certificate, and returns its path.
 pub(crate) fn certificate(directory: &Path, name: &str) -> Result<String> {
     let request = format!(
-        "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout - -subj /CN={name}"
+        "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout - -subj /CN={name} \
+         -addext subjectAltName=DNS:{name} -addext basicConstraints=CA:FALSE"
     );
     let path = directory.join("site.pem");
     fs::write(

@@ -1,5 +1,6 @@
 //! Measures what HTTPS and routes cost in the stand-alone balancer and in HAProxy and nginx. See `tls/method.md`.
 
+mod between_hosts;
 mod routes;
 pub(crate) mod servers;
 mod workload;
@@ -48,5 +49,6 @@ pub(crate) fn measure(session: &mut Session) -> Result<()> {
             })
         });
     }
+    session.part(between_hosts::TABLE, between_hosts::measure);
     Ok(())
 }

@@ -72,7 +72,7 @@ impl Drop for Server {
 /// Starts nginx. It refuses requests without the forwarded headers.
 pub(crate) fn endpoint(testbed: &Testbed) -> Result<Server> {
     fs::write(testbed.directory().join("bulk"), vec![7; 1 << 20])?;
-    let directory = testbed.directory().display();
+    let (directory, page) = (testbed.directory().display(), "x".repeat(1000));
     let configuration = format!(
         r#"user root; daemon off; master_process off; pid {directory}/nginx.pid; error_log stderr;
 events {{ worker_connections 4096; }}
@@ -82,8 +82,13 @@ http {{
     listen 127.0.0.1:{ENDPOINT_PORT}; listen 127.0.0.1:{SECOND_PORT}; root {directory};
     set $forwarded "$http_x_forwarded_proto $http_x_forwarded_for $http_x_forwarded_host";
     if ($forwarded !~ "^https? 127.0.0.1 {NAME}$") {{ return 400; }}
-    location = /small {{ return 200 "ok"; }}
-    location = /r0/small {{ return 200 "ok"; }}
+    # `return` alone would answer before the body has arrived.
+    location = /upload {{
+      client_body_buffer_size 2m; proxy_pass_request_body off; proxy_set_header Content-Length "";
+      proxy_pass http://127.0.0.1:{ENDPOINT_PORT}/small;
+    }}
+    location = /small {{ return 200 "{page}"; }}
+    location = /r0/small {{ return 200 "{page}"; }}
   }}
 }}
 "#
@@ -206,6 +211,7 @@ http {{
     server_name {NAME};
     ssl_certificate {pem}; ssl_certificate_key {pem};
     proxy_http_version 1.1; proxy_buffer_size {buffer}; proxy_buffers 8 {buffer}; proxy_max_temp_file_size 0;
+    proxy_request_buffering off; client_body_buffer_size {buffer};
     proxy_set_header Connection "";
     proxy_set_header X-Forwarded-Proto $scheme;
     proxy_set_header X-Forwarded-For $remote_addr;

@@ -21,7 +21,18 @@ pub(crate) struct Workload {
     pub(crate) routes: Option<u16>,
 }
 
-pub(crate) const WORKLOADS: [Workload; 6] = [
+/// What a browser adds to `Host`.
+pub(crate) const BROWSER_HEADERS: [&str; 7] = [
+    "--header=user-agent: Mozilla/5.0 (X11; Linux x86_64; rv:140.0) Gecko/20100101 Firefox/140.0",
+    "--header=accept: text/html,application/xhtml+xml,application/xml;q=0.9,*/*;q=0.8",
+    "--header=accept-language: en-US,en;q=0.5",
+    "--header=accept-encoding: gzip, deflate, br, zstd",
+    "--header=referer: https://bench.test/products?page=2",
+    "--header=cookie: session=8f14e45fceea167a5a36dedd4bea2543; theme=dark",
+    "--header=sec-fetch-mode: navigate",
+];
+
+pub(crate) const WORKLOADS: [Workload; 7] = [
     Workload {
         name: "handshakes",
         about: "A full handshake for each request.",
@@ -55,6 +66,14 @@ pub(crate) const WORKLOADS: [Workload; 6] = [
         routes: None,
     },
     Workload {
+        name: "uploads",
+        about: "Each request has 1 MiB.",
+        path: "upload",
+        options: "--h1 --clients=4",
+        requests: 500,
+        routes: None,
+    },
+    Workload {
         name: "1 route",
         about: "Small requests without TLS.",
         path: "r0/small",
@@ -85,6 +104,11 @@ impl Workload {
             .args(["timeout", "120", "h2load"])
             .args(["--tls13-ciphers=TLS_AES_128_GCM_SHA256", "--groups=X25519"])
             .args(self.options.split(' '))
+            .args(BROWSER_HEADERS)
+            .args(
+                (self.path == "upload")
+                    .then(|| format!("--data={}/bulk", testbed.directory().display())),
+            )
             .arg(format!("--requests={}", self.requests * window_ms / 1000))
             .arg(format!("--connect-to=127.0.0.1:{port}"))
             .arg(format!("{scheme}://{NAME}/{}", self.path));
@@ -107,7 +131,7 @@ impl Workload {
 }
 
 /// A number from h2load's lines, such as `requests: 9 total, …, 9 succeeded, 0 failed, …`.
-fn count(report: &str, what: &str) -> Result<f64> {
+pub(crate) fn count(report: &str, what: &str) -> Result<f64> {
     let mut parts = report.split(',');
     let found = parts.find_map(|part| part.strip_suffix(what)?.trim().parse().ok());
     found.with_context(|| format!("no number before {what:?} in: {report}"))
