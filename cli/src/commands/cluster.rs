@@ -88,7 +88,13 @@ pub(crate) async fn run(command: ClusterCommand, client: &Client) -> Result<()> 
 
 fn metrics_networks(given: &[String]) -> Result<v1::CidrList> {
     let listed = given.iter().filter(|_| given != ["none"]);
-    let networks = listed.map(|text| Ok(text.trim().parse::<Cidr>()?.to_string()));
+    let networks = listed.map(|text| {
+        Ok(text
+            .trim()
+            .parse::<Cidr>()
+            .map_err(|error| anyhow::anyhow!("{error}, or only the word none"))?
+            .to_string())
+    });
     Ok(v1::CidrList {
         networks: networks.collect::<Result<_>>()?,
     })

@@ -347,6 +347,7 @@ fn tls(item: &Item<'_>, project: &Project<'_>, route: &mut Option<PortRoute>) ->
             "passthrough" | "x-passthrough" => {
                 option(RouteOption::PASSTHROUGH, &field, project, route)?
             }
+            "task-port" | "x-task-port" => option(RouteOption::TASK_PORT, &field, project, route)?,
             "client-ca" | "client_ca" | "x-client-ca" => field.error(RouteOption::NO_CLIENT_CA),
             _ => field.unknown(&["names", "cert", "raw", "passthrough"]),
         }

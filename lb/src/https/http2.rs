@@ -1,6 +1,7 @@
 //! A stream of HTTP/2 from a client, or to an endpoint for gRPC.
 
 use std::{
+    future::poll_fn,
     pin::Pin,
     sync::Arc,
     task::{Context, Poll, Waker, ready},
@@ -13,12 +14,13 @@ use h2::{
     server::SendResponse,
 };
 use hyper::{Request, Response, Version};
+use tokio::time::timeout;
 
 use super::{
     backlog::{Backlog, Entry},
     client::Client,
     peer::{Downstream, Peer, PeerError, Polled, Upstream},
-    wire::Wire,
+    wire::{LINGER, Wire},
 };
 use crate::framing::{
     BodyLength, Fields, FramingError, MAX_HEAD_LEN, Name, Part, RequestHead, ResponseHead,
@@ -62,7 +64,7 @@ pub(super) fn accept(
     request: Request<RecvStream>,
     respond: SendResponse<Bytes>,
     backlog: &Backlog,
-) -> (RequestHead, impl Downstream + use<>) {
+) -> (RequestHead, Http2Peer<SendResponse<Bytes>>) {
     let (parts, stream) = request.into_parts();
     let fields = Fields::from_map(&parts.headers);
     // h2 resets a stream whose data differs from its length.
@@ -135,6 +137,19 @@ impl<R> Http2Peer<R> {
             None if stream.is_end_stream() => Ok(Part::Last(Bytes::new())),
             None => Err(FramingError::Incomplete.into()),
         })
+    }
+}
+
+impl Http2Peer<SendResponse<Bytes>> {
+    /// Discards the rest of an upload for a while. Dropping the stream resets it, and curl 7.88 then loses a response such
+    /// as 413 that has just arrived.
+    pub(super) async fn linger(&mut self) {
+        if self.upload.is_some() {
+            let discard =
+                async { while let Ok(Part::Data(_)) = poll_fn(|cx| self.poll_part(cx)).await {} };
+            // The stream is over, whatever the result is.
+            let _ = Box::pin(timeout(LINGER, discard)).await;
+        }
     }
 }
 

@@ -253,8 +253,12 @@ impl Session {
                     if poll_fn(|cx| Poll::Ready(peer.poll_gone(cx)))
                         .await
                         .is_pending()
+                        && matches!(
+                            forward::answer(&session, &mut head, &mut peer).await,
+                            Answered::Completely
+                        )
                     {
-                        forward::answer(&session, &mut head, &mut peer).await;
+                        peer.linger().await;
                     }
                 }));
             }

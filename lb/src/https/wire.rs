@@ -27,7 +27,7 @@ use crate::{
 };
 
 /// How long a client may keep sending after the last response: several round trips on any network.
-const LINGER: Duration = Duration::from_secs(2);
+pub(super) const LINGER: Duration = Duration::from_secs(2);
 /// Up to this length, a copy of a message's parts costs less than `writev` does.
 const JOINED_LEN: usize = 2048;
 

@@ -148,6 +148,7 @@ services:
       - {target: 83, published: 8096, x-tls: own.test, x-passthrough: true}
       - {target: 83, published: 8097, x-tls: {names: own.test, passthrough: true}}
       - {target: 84, published: 8099, x-tls: direct.test, x-task-port: true}
+      - {target: 84, published: 8199, x-tls: {names: direct.test, task-port: true}}
     x-check-http: 80/up
     x-check-host: api.test
     x-check-interval: 3s

@@ -133,3 +133,13 @@ async fn a_client_of_http2_gets_continue_and_early_hints() {
     send(&mut far, OK).await;
     assert_eq!(response.await.unwrap().status(), 200);
 }
+
+#[tokio::test]
+async fn a_refused_upload_in_http2_is_not_reset_together_with_its_response() {
+    let site = Site::start().await;
+    let request = Request::put("https://unknown.test/").body(()).unwrap();
+    let (response, mut upload) = site.http2().await.send_request(request, false).unwrap();
+    let mut page = response.await.unwrap().into_body();
+    assert!(page.data().await.unwrap().unwrap().starts_with(b"421"));
+    upload.send_data("late".into(), true).unwrap();
+}
