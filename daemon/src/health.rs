@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use swarmlet_core::endpoints::unserved_without_relay;
 use swarmlet_core::model::Availability;
-use swarmlet_core::private_ports::unserved_without_relay;
 use swarmlet_lb::status::{EndpointCondition, ListenerStatus};
 use swarmlet_lb::table::Protocol;
 use tokio::sync::Mutex;

@@ -44,6 +44,10 @@ pub(crate) struct Candidate {
 
 /// Which clients do not get an outlier.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[expect(
+    clippy::enum_variant_names,
+    reason = "each reads as one phrase with the name"
+)]
 pub(crate) enum Avoided {
     /// Sticky clients stay.
     ByNewClients,

@@ -30,7 +30,7 @@ pub(crate) enum ClusterCommand {
     /// Restore this cluster from a backup, or a lost cluster on a new host
     Restore(ClusterRestoreArgs),
     /// Change the cluster's settings
-    Update(ClusterUpdateArgs),
+    Update(Box<ClusterUpdateArgs>),
 }
 
 /// `cluster update`.

@@ -23,17 +23,14 @@
 //! |---|---|
 //! | a task was placed before every node was upgraded | it keeps its task port until it is replaced; `doctor` names it |
 //! | a user adds or removes the loopback address | the tasks are replaced: see [`replace_tasks`] |
-//! | a node has no relay, or the relay port is closed | the port stays private, and serves only clients on the task's own host; see [`unserved_without_relay`] |
+//! | a node has no relay, or the relay port is closed | the port stays private, and serves only clients on the task's own host; see `endpoints/missing_relay.rs` |
 //! | that is so when a task behind TLS starts | the task gets a task port; `doctor` names it, and the cause |
 //! | a node of an earlier version comes back | its balancer finds the task port closed, and tries its relay for TCP |
 //! | the runtime is `process` | the task listens on its node's address; `doctor` names it |
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
-use crate::endpoints::{Endpoint, EndpointState, Relay, Table};
-use crate::model::{
-    Node, NodeId, NodeProblem, PortMode, PortSpec, Protocol, Service, ServiceSpec, Task,
-};
+use crate::model::{Node, PortMode, PortSpec, Protocol, Service, ServiceSpec, Task};
 use crate::rules::private_ports::{are_closed, inherits_guard, protected_targets, relayed_targets};
 use crate::state::State;
 
@@ -84,52 +81,6 @@ pub(crate) fn protected(state: &State, spec: &ServiceSpec) -> BTreeSet<(Protocol
         .into_iter()
         .map(|target| (Protocol::Tcp, target))
         .collect()
-}
-
-/// Why an external load balancer should avoid a node that lacks the relay: one line for each public port that needs it.
-///
-/// Closed relay ports count only against a node that finds more of them than any other node does, and at least two.
-/// Otherwise the firewall of one host, or one for all, would take all other hosts out together.
-#[must_use]
-pub fn unserved_without_relay(
-    table: &Table,
-    node: &NodeId,
-    problems: &[NodeProblem],
-) -> Vec<String> {
-    let mut closed: BTreeMap<&NodeId, usize> = BTreeMap::new();
-    for found in problems {
-        let is_closed = |relay: &Relay| {
-            found
-                .problem
-                .kind
-                .is_closed_port(&relay.node, relay.address.port())
-        };
-        *closed.entry(&found.at.node).or_default() +=
-            usize::from(table.relays.iter().any(is_closed));
-    }
-    let cause = if table.relays.iter().all(|relay| relay.node != *node) {
-        "this node has no container network"
-    } else if closed.remove(node) > closed.into_values().chain([1]).max() {
-        "this node cannot reach the relay ports of other nodes"
-    } else {
-        return Vec::new();
-    };
-    let needs_relay = |endpoint: &Endpoint| {
-        endpoint.is_private && endpoint.node != *node && endpoint.state == EndpointState::Ready
-    };
-    let public = table
-        .listeners
-        .iter()
-        .filter(|listener| listener.listen.ip.is_none());
-    let relayed = public.filter(|listener| listener.endpoints.iter().any(needs_relay));
-    let mut lines = Vec::from_iter(relayed.map(|listener| {
-        format!(
-            "port {}: tasks of service {} are reachable only through the relay, but {cause}",
-            listener.listen.port, listener.service_name
-        )
-    }));
-    lines.dedup();
-    lines
 }
 
 /// The task ports for these targets that answer outside clients.

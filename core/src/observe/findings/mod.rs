@@ -167,8 +167,10 @@ fn certificate(state: &State, name: &str, now: Timestamp) -> Option<Finding> {
     let record = state.certificate(name)?;
     let failure = record.failure.as_ref()?;
     // After the first refusal, the other challenge may succeed at once.
-    let tries_again =
-        failure.refusals == 1 && failure.interruptions == 0 && failure.retry_at <= now;
+    let tries_again = record.prefers_http
+        && failure.refusals == 1
+        && failure.interruptions == 0
+        && failure.retry_at <= now;
     if tries_again || (failure.refusals == 0 && failure.interruptions < INTERRUPTIONS) {
         return Some(Finding::unclear(CERTIFICATE, name));
     }

@@ -21,6 +21,7 @@
 mod containers;
 mod https;
 mod identity;
+mod missing_relay;
 mod on_request;
 mod served;
 mod split;
@@ -41,6 +42,7 @@ use crate::state::State;
 pub use containers::{NetworkService, NetworkTable, NetworkTask, NetworkTaskState, Relay};
 pub use https::{HttpChallenge, Https, Passwords, Redirect, ServerCertificate};
 pub use identity::TaskIdentity;
+pub use missing_relay::unserved_without_relay;
 use on_request::Usage;
 pub use served::{Served, served};
 pub use split::Split;

@@ -243,8 +243,9 @@ fn only_the_node_that_cannot_reach_relayed_tasks_is_unhealthy() {
             endpoints::derive(&world.state),
             diagnosis::all(&world.state),
         );
-        let lines =
-            [1, 2].map(|number| unserved_without_relay(&table, &node_id(number), &problems).len());
+        let lines = [1, 2].map(|number| {
+            endpoints::unserved_without_relay(&table, &node_id(number), &problems).len()
+        });
         assert_eq!(lines, expected, "{port}");
     }
 }
