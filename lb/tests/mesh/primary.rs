@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
-use swarmlet_lb::table::{Endpoint, Listener};
+use swarmlet_lb::{
+    control::ClientError,
+    table::{Endpoint, Listener, Table},
+};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::TcpStream,
@@ -72,7 +75,14 @@ async fn only_the_primary_keeps_its_connections() {
     let mut ends = open(port, &mut accepted).await;
     mesh.client.retire(Duration::MAX).await.unwrap();
     assert_open(&mut ends).await;
-    mesh.set(&[b()]).await;
+    let last = Table {
+        version: u64::MAX,
+        listeners: vec![b()],
+        ..Table::default()
+    };
+    // This table ends the last connection, so the balancer may end before its acknowledgement.
+    let ack = mesh.client.set_table(&last).await;
+    assert!(matches!(ack, Ok(_) | Err(ClientError::Closed)), "{ack:?}");
     assert_reset(&mut ends[0]).await;
     soon("the replaced balancer ends", mesh.task)
         .await
