@@ -95,7 +95,7 @@ struct Line {
 }
 
 impl Fields {
-    /// `headers` are slices of `head`. A line that already has the usual form needs no copy of its own.
+    /// `headers` are slices of `head`. A line that already has the usual form is not copied again.
     pub(super) fn parsed(headers: &[httparse::Header<'_>], head: &[u8]) -> Self {
         let mut fields = Self::with_capacity(headers.len(), head.len());
         let base = head.as_ptr().addr();

@@ -74,7 +74,7 @@ pub(super) async fn answer(
             drop(exchange);
             // The status of a gRPC call ends its upload, too.
             if transfer.request == Delivery::Sending && head.version != Version::HTTP_2 {
-                // The response is complete, whatever becomes of the request.
+                // The response is complete, even if the rest of the request fails.
                 let _ = poll_fn(|cx| transfer.poll_rest(cx, &mut link)).await;
             }
             return release(session, link, status, transfer.request);

@@ -147,7 +147,7 @@ impl Http2Peer<SendResponse<Bytes>> {
         if self.upload.is_some() {
             let discard =
                 async { while let Ok(Part::Data(_)) = poll_fn(|cx| self.poll_part(cx)).await {} };
-            // The stream is over, whatever the result is.
+            // The stream also ends after a timeout.
             let _ = Box::pin(timeout(LINGER, discard)).await;
         }
     }

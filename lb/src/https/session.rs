@@ -96,7 +96,7 @@ pub(super) async fn serve(
         }),
         is_closing: AtomicBool::new(false),
     });
-    // Boxed, so that a connection has only the memory of its own protocol.
+    // Boxed, so that a connection reserves no memory for the other protocol.
     let served = async {
         if protocol == Protocol::Http2 {
             Box::pin(session.serve_http2(stream, wire))
