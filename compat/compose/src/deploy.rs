@@ -1,7 +1,8 @@
 //! The section `deploy`, and the keys of a service that mean the same.
 
 use swarmlet_core::model::{
-    ModeKind, Preference, ResourceRequirements, RestartCondition, RestartPolicy,
+    FailureAction, ModeKind, Preference, ResourceRequirements, RestartCondition, RestartPolicy,
+    ServiceSpec,
 };
 
 use crate::item::Item;
@@ -50,6 +51,16 @@ pub(crate) fn read(deploy: &Item<'_>, draft: &mut Draft<'_>) {
                  or change deploy.mode"
             )),
         }
+    }
+}
+
+/// Docker Swarm accepts `rollback` as the failure action of a rollback, and pauses.
+pub(crate) fn pause_failed_rollback(service: &Item<'_>, spec: &mut ServiceSpec) {
+    if spec.rollback.failure_action() == FailureAction::Rollback
+        && let Some(field) = service.find("deploy.rollback_config.failure_action")
+    {
+        field.warn("a failed rollback pauses, as in Docker Swarm: write pause");
+        spec.rollback.failure_action = Some(FailureAction::Pause);
     }
 }
 

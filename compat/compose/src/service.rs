@@ -220,6 +220,7 @@ pub(crate) fn read(item: &Item<'_>, project: &Project<'_>) -> (Service, Vec<(Str
     jobs::read(item, &mut spec);
     extensions::read(item, &mut spec);
     settings::read(item, &mut spec);
+    deploy::pause_failed_rollback(item, &mut spec);
     health::clear_if_disabled(&mut spec);
     spec.normalize();
     spec.origins = origins_of_file(&spec);

@@ -259,3 +259,21 @@ fn a_misspelt_name_is_an_error_if_the_route_has_its_guard_from_that_name() {
         );
     }
 }
+
+#[test]
+fn a_failed_rollback_pauses() {
+    let keys = |action: &str| {
+        format!("image: i, deploy: {{rollback_config: {{failure_action: {action}}}}}")
+    };
+    check(
+        &keys("rollback"),
+        &["failure_action: a failed rollback pauses"],
+        &[],
+    );
+    let services = |action| {
+        translated(&Deployed::default(), &keys(action))
+            .unwrap()
+            .services
+    };
+    assert_eq!(services("rollback"), services("pause"));
+}

@@ -154,6 +154,14 @@ impl Write<'_> {
                     json!(find_network(self.networks, attachment["Target"].text())?.0);
             }
         }
+        if spec["RollbackConfig"]["FailureAction"] == "rollback" {
+            spec["RollbackConfig"]["FailureAction"] = json!("pause");
+            warn(
+                self.warnings,
+                "the rollback failure action \"rollback\"",
+                "a failed rollback pauses, as in Docker Swarm",
+            );
+        }
         let task = &mut spec["TaskTemplate"];
         if let Some(Value::Array(preferences)) = task.pointer_mut("/Placement/Preferences") {
             let attribute = |one: &Value| one["Spread"]["SpreadDescriptor"].string();

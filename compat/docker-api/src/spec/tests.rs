@@ -340,3 +340,15 @@ fn a_monitor_of_zero_survives_inserted_defaults() {
     insert_defaults(&mut json, &spec).unwrap();
     assert_eq!(update(&spec, &json).in_effect(), spec.in_effect());
 }
+
+#[test]
+fn a_failed_rollback_pauses() {
+    let mut json = every_field();
+    json["RollbackConfig"]["FailureAction"] = json!("rollback");
+    let (spec, warnings) = write(None, &json, 44).unwrap();
+    assert_eq!(
+        read(&native(&spec))["RollbackConfig"]["FailureAction"],
+        "pause"
+    );
+    assert!(warnings.contains("a failed rollback pauses"), "{warnings}");
+}

@@ -62,6 +62,10 @@ fn setting(setting: Setting, spec: &Field<'_>, out: &mut Mapping) {
     }) else {
         return;
     };
+    // Docker Swarm pauses a failed rollback in this case too.
+    if key == "deploy.rollback_config.failure_action" && text == "rollback" {
+        return out.set(&key, "pause");
+    }
     let is_default = swarmlet_compose::setting(row, &text)
         .is_ok_and(|value| Some(value) == (row.default)())
         || (matches!(row.docker, Docker::Filled(_)) && *field.peek() == 0)

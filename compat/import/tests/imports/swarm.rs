@@ -114,6 +114,15 @@ fn the_volume_of_each_replica_is_named_with_its_host() {
     );
 }
 
+#[test]
+fn a_failed_rollback_pauses() {
+    let mut engine = engine();
+    engine["/services"][1]["Spec"]["RollbackConfig"] = json!({"FailureAction": "rollback"});
+    let import = import(&engine, &["shop_db"]).unwrap();
+    assert!(import.yaml.contains("failure_action: pause\n"));
+    assert_eq!(import.mistakes, [""; 0]);
+}
+
 proptest! {
     #[test]
     fn a_config_keeps_its_bytes(text in texts()) {
