@@ -63,7 +63,8 @@ pub(crate) fn merged(
         extending: Vec::new(),
         bases: BTreeMap::new(),
     };
-    let document = loader.merged(documents, main)?;
+    let mut document = loader.merged(documents, main)?;
+    crate::container_names::resolve(&mut document);
     (!reader.log.budget.is_spent()).then_some((document, loader.scopes))
 }
 

@@ -31,6 +31,7 @@ mod addresses;
 mod backup;
 mod blame;
 mod build;
+mod container_names;
 mod definitions;
 mod deploy;
 mod documents;

@@ -58,10 +58,9 @@ fn network_mode(field: &Item<'_>, draft: &mut Draft<'_>) {
         }),
         // `sidecars` reads it once all services are known.
         _ if mode.starts_with("service:") => {}
-        _ if mode.starts_with("container:") => field.error(
-            "a container outside of the stack may run on another host: specify a service of this file, as in \
-             service:web",
-        ),
+        _ if let Some(name) = mode.strip_prefix("container:") => field.error(format!(
+            "{name} is not the container_name of exactly one service: specify a service of this file, as in service:web"
+        )),
         _ => field.error(format!(
             "unsupported network mode {mode:?}: expected host, none, bridge or service:NAME; list networks under \
              networks:"

@@ -124,3 +124,24 @@ fn each_mistake_has_one_error_at_its_key() {
         "sidecar shop_proxy: it waits for the completion of shop_app",
     );
 }
+
+#[test]
+fn a_container_name_stands_for_its_service() {
+    let vpn = "vpn: {image: vpn, container_name: tunnel, volumes: ['/etc/vpn:/keys']}";
+    let app = "app: {image: app, network_mode: 'container:tunnel', volumes_from: ['container:tunnel:ro']}";
+    let stack = load(&[app, vpn]).unwrap();
+    let spec = &stack.services[0].spec;
+    assert_eq!(
+        Vec::from_iter(spec.container_names()),
+        ["shop_vpn", "shop_app"]
+    );
+    let mount = &spec.task.containers[1].mounts[0];
+    assert_eq!((mount.source.as_str(), mount.read_only), ("/etc/vpn", true));
+
+    let errors = load(&[app, vpn, "other: {image: vpn, container_name: tunnel}"]).unwrap_err();
+    assert!(
+        errors
+            .to_string()
+            .contains("tunnel is not the container_name of exactly one service")
+    );
+}
