@@ -22,6 +22,12 @@ pub(crate) fn parse(
     if log.spend(&at, "", 0, content.len()).is_none() {
         return;
     }
+    // Splitting such a file would change the variables of a deployed service.
+    if content.trim().contains('\r') && !content.trim().contains('\n') {
+        let text = "the lines end with CR only, so the file is read as one line (as in Compose): save it with LF or \
+            CRLF line ends";
+        log.warn(&at, "", text);
+    }
     let content = content.replace("\r\n", "\n");
     let (mut rest, mut counted) = (content.as_str(), 0);
     (at.line, at.column) = (1, 1);
@@ -200,6 +206,11 @@ mod tests {
             assert_eq!(found, messages, "{content:?}");
         };
         check("", &[], &[]);
+        let only_cr = ".env: the lines end with CR only, so the file is read as one line (as in Compose): save it with \
+            LF or CRLF line ends";
+        check("# c\rA=1\r", &[], &[only_cr]);
+        check("A=1\rB=2\r\n", &[("A", "1\rB=2")], &[only_cr]);
+        check("A=1\r\n", &[("A", "1")], &[]);
         check(
             "# c\n\nA=1\r\n  B = 2 3 # c\nexport C=#x\nD: d#d",
             &[("A", "1"), ("B", "2 3"), ("C", "#x"), ("D", "d#d")],
