@@ -510,8 +510,8 @@ mod tests {
             ("80:+1", "invalid containerPort: +1: expected 1 to 65535"),
             ("80:80/xyz", "invalid proto: xyz: must be either tcp or udp"),
             (
-                "8000-8010:80",
-                "the published ports 8000-8010 and the ports 80 of the container differ in number: write ranges of equal length",
+                "8000-8010:80-81",
+                "the published ports 8000-8010 and the ports 80-81 of the container differ in number: write ranges of equal length",
             ),
             (
                 "localhost:80:80",

@@ -75,6 +75,9 @@ pub(crate) fn attach(service: &Item<'_>, draft: &mut Draft<'_>) {
                 "priority" | "gw_priority" => {
                     option.ignore("the priority of networks has no effect")
                 }
+                "interface_name" => option.warn_ignored(
+                    "the engine names the interfaces eth0, eth1 and so on: use these names, and remove the key",
+                ),
                 "link_local_ips" | "mac_address" | "driver_opts" => {
                     option.error("the option is not supported: remove the key");
                 }

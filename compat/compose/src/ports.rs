@@ -55,6 +55,9 @@ pub(crate) fn read(field: &Item<'_>, draft: &mut Draft<'_>) {
         if item.spend(found.len(), 0).is_none() {
             return;
         }
+        if matches!(&found[..], [first, second, ..] if first.target == second.target) {
+            item.note("all ports of the range are published, as in Docker Swarm; Compose chooses one for each container");
+        }
         for port in found {
             // A later file may give the same port again, for example with another mode.
             let key = (port.address, port.target, port.published, port.protocol);
@@ -363,8 +366,8 @@ fn port(published: u16, target: u16) -> PortSpec {
     }
 }
 
-/// One port for each number of two ranges. Without published ports, each one is chosen automatically.
-/// Makes a port of each pair of numbers in two ranges such as `8000-8010`. `published` may be empty.
+/// Makes a port of each pair of numbers in two ranges such as `8000-8010`. If `published` is empty, the cluster chooses
+/// the ports. As in Docker Swarm, all ports of a published range may lead to a single target.
 ///
 /// # Errors
 /// A message if a range is invalid or too long, or if their lengths differ.
@@ -374,22 +377,17 @@ pub fn ranges(
     port: impl Fn(u16, u16) -> PortSpec,
 ) -> Result<Vec<PortSpec>, String> {
     let (first, last) = range(target)?;
-    if last - first >= MAX_RANGE {
-        return Err(format!(
-            "the range {target} has too many ports: use at most {MAX_RANGE} in one range"
-        ));
-    }
     if published.is_empty() || published == "0" {
         return Ok((first..=last).map(|target| port(0, target)).collect());
     }
     let (first_published, last_published) = range(published)?;
-    if last_published - first_published != last - first {
+    if first != last && last_published - first_published != last - first {
         return Err(format!(
             "the published ports {published} and the ports {target} of the container differ in number: write ranges of \
              equal length"
         ));
     }
-    let numbers = (first_published..=last_published).zip(first..=last);
+    let numbers = (first_published..=last_published).zip((first..=last).cycle());
     Ok(numbers
         .map(|(published, target)| port(published, target))
         .collect())
@@ -401,6 +399,11 @@ fn range(text: &str) -> Result<(u16, u16), String> {
     let range = number(first)
         .zip(number(last))
         .filter(|(first, last)| first <= last);
+    if range.is_some_and(|(first, last)| last - first >= MAX_RANGE) {
+        return Err(format!(
+            "the range {text} has too many ports: use at most {MAX_RANGE} in one range"
+        ));
+    }
     range.ok_or_else(|| {
         format!(
             "invalid port {text:?}: expected a number from 1 to 65535, or a range with the lower port first, such as \

@@ -5,7 +5,7 @@ services:
     ports:
       - "80:eighty"
       - "70000:80"
-      - "8000-8002:80"
+      - "8000-8002:80-81"
       - "localhost:80:80"
       - "80:80/sctp"
       - {published: 80}

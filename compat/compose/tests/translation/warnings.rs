@@ -277,3 +277,28 @@ fn a_failed_rollback_pauses() {
     };
     assert_eq!(services("rollback"), services("pause"));
 }
+
+#[test]
+fn a_published_range_may_have_one_target() {
+    for port in ["'7000-7002:80'", "{published: 7000-7002, target: 80}"] {
+        let keys = format!("image: i, ports: [{port}]");
+        check(&keys, &[], &["all ports of the range are published"]);
+        let stack = translated(&Deployed::default(), &keys).unwrap();
+        let ports = stack.services[0].spec.ports.iter();
+        assert_eq!(
+            Vec::from_iter(ports.map(|port| (port.published, port.target))),
+            [(7000, 80), (7001, 80), (7002, 80)]
+        );
+    }
+    let error = translated(&Deployed::default(), "image: i, ports: ['7000-8000:80']").unwrap_err();
+    assert!(error.contains("the range 7000-8000 has too many ports"));
+}
+
+#[test]
+fn the_name_of_an_interface_is_ignored() {
+    check(
+        "image: i, networks: {default: {interface_name: lan0}}",
+        &["the engine names the interfaces"],
+        &[],
+    );
+}
