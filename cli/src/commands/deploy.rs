@@ -70,6 +70,9 @@ pub(super) async fn deploy(
     began: Instant,
     client: &Client,
 ) -> Result<ExitCode> {
+    if let Some(refusal) = stack.refusals.first() {
+        bail!("{refusal}");
+    }
     if stack.services.iter().any(|one| one.spec.is_triggered()) {
         super::job_runs::require_triggers(client).await?;
     }

@@ -93,6 +93,20 @@ fn assert_has(text: &str, expected: &[&str]) {
 }
 
 #[test]
+fn a_port_in_internal_networks_is_refused_at_its_line() {
+    let shop = Shop::new(1);
+    let file = "name: shop\nservices:\n  a: {image: whoami, ports: ['81:80'], networks: [back, default]}\n  \
+                b: {image: whoami, ports: ['82:80'], networks: [back]}\nnetworks: {back: {internal: true}}";
+    fs::write(shop.path("compose.yaml"), file).unwrap();
+    shop.stack(0, "config");
+    let expected = [
+        "compose.yaml:4: services.b.ports:",
+        "only internal networks (shop_back)",
+    ];
+    assert_has(&shop.stack(1, "deploy").stderr, &expected);
+}
+
+#[test]
 fn a_broken_stack_fails_each_time_and_says_why() {
     let shop = Shop::new(1);
     shop.write(

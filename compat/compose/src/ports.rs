@@ -5,8 +5,8 @@ use std::net::IpAddr;
 
 use swarmlet_core::guards;
 use swarmlet_core::model::{
-    EngineNetwork, Forward, OptionKind, PortMode, PortRoute, PortSpec, PortTls, Protocol,
-    RouteOption, ServiceSpec,
+    EngineNetwork, Forward, NetworkSpec, OptionKind, PortMode, PortRoute, PortSpec, PortTls,
+    Protocol, RouteOption, ServiceSpec,
 };
 
 use crate::definitions::Kind;
@@ -161,6 +161,32 @@ pub(crate) fn check_shared(items: &[Item<'_>], services: &[Service]) {
             break;
         }
     }
+}
+
+/// The error for published ports that no client could reach. Only a manager knows whether an external network is internal.
+pub(crate) fn check_reachable(
+    service: &Item<'_>,
+    spec: &ServiceSpec,
+    networks: &[NetworkSpec],
+) -> Option<crate::Message> {
+    let names = Vec::from_iter(
+        spec.task
+            .networks
+            .iter()
+            .map(|attachment| attachment.network.as_str()),
+    );
+    let is_internal = |name: &&str| {
+        networks
+            .iter()
+            .any(|network| network.internal && network.name == *name)
+    };
+    let is_closed = !spec.ports.is_empty() && !names.is_empty() && names.iter().all(is_internal);
+    let field = service.entry("ports").filter(|_| is_closed)?;
+    Some(field.message(format!(
+        "the ports cannot be published, because the service has only internal networks ({}): add another network \
+         under networks, or remove the ports",
+        names.join(", ")
+    )))
 }
 
 /// Removes ports that cannot be mapped, because the container uses the host's network or none. In the host's network,

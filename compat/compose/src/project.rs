@@ -49,6 +49,8 @@ pub struct Stack {
     pub services: Vec<Service>,
     /// What the user should change, although the stack can be deployed.
     pub warnings: Vec<Message>,
+    /// Why a manager would refuse the stack, although its files are valid.
+    pub refusals: Vec<Message>,
     /// What becomes of paths, and what may work differently than under Compose.
     pub notes: Vec<Message>,
     /// Volumes that get files of the user's machine, with the subpath. Each has the error for the case that it had no
@@ -438,6 +440,7 @@ fn translate(services: &[Item<'_>], project: &Project<'_>) -> (Stack, Vec<(Strin
         directory: project.directory().to_owned(),
         services,
         warnings: Vec::new(),
+        refusals: Vec::new(),
         notes: Vec::new(),
         filled: shipped.filled,
         large: shipped.large,
@@ -457,6 +460,9 @@ fn checked(
     let configs = stack.configs.iter();
     let configs = configs.map(|file| (file.name.as_str(), file)).collect();
     for (item, service) in items.iter().zip(&stack.services) {
+        stack
+            .refusals
+            .extend(ports::check_reachable(item, &service.spec, &stack.networks));
         notes::container(item, &service.spec.task.containers[0], &configs);
     }
     let mut services = sidecars::join(stack.services, items, project);
