@@ -41,8 +41,7 @@ fn step(item: &Item<'_>, image: &str, project: &Project<'_>) -> OneOffCommand {
         match field.name {
             "command" => step.args = command(&field).unwrap_or_default(),
             "entrypoint" => step.entrypoint = entrypoint(&field),
-            // The service's image gets a digest later, which the step must share.
-            "image" => step.image = text().filter(|name| name != image),
+            "image" => step.image = text(),
             "user" => step.user = text(),
             "working_dir" => step.workdir = text(),
             "privileged" => step.privileged = field.flag(),
@@ -52,9 +51,14 @@ fn step(item: &Item<'_>, image: &str, project: &Project<'_>) -> OneOffCommand {
             ),
             "x-aws-role" => field.warn("the key has no effect: a pre_start step uses the IAM role of its service; to \
                  use another role, run the command as a job"),
-"env_file" | "environment" | "per_replica" => {}
+            "env_file" | "environment" | "per_replica" => {}
             _ => field.unknown(&KEYS),
         }
+    }
+    // The service's image gets a digest later, which the step must share. But only a step that names an image can run
+    // its default command.
+    if step.names_program() {
+        step.image.take_if(|name| name == image);
     }
     step
 }

@@ -134,6 +134,18 @@ impl Mapping {
         })
     }
 
+    /// The keys of the mapping at a key; none for another value.
+    pub(crate) fn keys_at(&self, key: &str) -> Vec<&str> {
+        let Some(Node::Map(inner)) = self.get(key) else {
+            return Vec::new();
+        };
+        let keys = inner.entries.iter().filter_map(|entry| match entry {
+            Entry::Key(name, _) => Some(name.as_str()),
+            Entry::Warning(_) => None,
+        });
+        keys.collect()
+    }
+
     /// Whether a key other than a comment would be printed.
     pub(crate) fn has_keys(&self) -> bool {
         self.entries.iter().any(|entry| match entry {

@@ -58,3 +58,11 @@ fn mistakes_are_reported_at_their_key() {
         assert!(is_placed && error.contains(expected), "{text}: {error}");
     }
 }
+
+#[test]
+fn a_step_may_run_the_default_command_of_the_image_of_its_service() {
+    assert_eq!(
+        steps("[{image: shop}]").unwrap()[0].image.as_deref(),
+        Some("shop")
+    );
+}

@@ -1,5 +1,7 @@
 //! One task definition: a service, its sidecars and its steps.
 
+use std::collections::BTreeSet;
+
 use super::roles::{Container, Containers, Role};
 use super::{Stack, Workload, container, ports, resources, service, short_key, volumes};
 use crate::document::restart_always;
@@ -278,10 +280,25 @@ fn undo_inheritance(container: &Field<'_>, main: &Mapping, step: &mut Mapping) {
     if is_inherited(step, "privileged") {
         step.set("privileged", Node::Source("false".to_owned()));
     }
-    if is_inherited(step, "user") && main.get("image") == step.get("image") {
+    // A step without a command runs as the user of its image.
+    let has_command = step.get("command").or(step.get("entrypoint")).is_some();
+    if has_command && is_inherited(step, "user") && main.get("image") == step.get("image") {
         step.warn("on ECS, the container ran as its image's default user, and this step runs as root: if the \
              image's user is not root, set `user` to that user");
         step.set("user", "root");
+    }
+    let own = BTreeSet::from_iter(step.keys_at("environment"));
+    let mut inherited = main.keys_at("environment");
+    inherited.retain(|name| !own.contains(name));
+    if main.get("env_file").is_some() && main.get("env_file") != step.get("env_file") {
+        inherited.push("those of env_file");
+    }
+    let inherited = inherited.join(", ");
+    if !inherited.is_empty() {
+        step.warn(format!(
+            "the step also gets variables of its service ({inherited}): to avoid that, override them in the step, or \
+             make the step a job"
+        ));
     }
     if is_inherited(step, "working_dir") {
         step.warn(

@@ -203,3 +203,23 @@ fn each_host_has_the_shared_volumes_and_the_paths_of_an_instance() {
     assert_eq!(import.yaml.matches("create_host_path: true").count(), 1);
     assert!(import.yaml.contains("- /var/run/docker.sock:/engine\n"));
 }
+
+#[test]
+fn a_step_runs_the_default_command_with_the_variables_of_its_service() {
+    let import = of_json(&json!([
+        {"name": "web", "image": "app", "user": "1000", "command": ["serve"], "dependsOn": [{"containerName": "init", "condition": "SUCCESS"}],
+         "environment": [{"name": "MODE", "value": "web"}, {"name": "PORT", "value": "80"}]},
+        {"name": "init", "image": "app", "environment": [{"name": "MODE", "value": "init"}]},
+    ]));
+    let step = &deployed(&import).services[0].spec.pre_start[0];
+    assert_eq!(
+        (step.image.as_deref(), step.user.as_deref()),
+        (Some("app"), None)
+    );
+    assert!(
+        import
+            .warnings
+            .concat()
+            .contains("also gets variables of its service (PORT):")
+    );
+}

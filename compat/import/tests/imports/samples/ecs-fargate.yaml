@@ -49,6 +49,8 @@ services:
         command: ["./migrate"]
         environment:
           ADMIN_URL: '{{secret "admin_url"}}'
+        # WARNING: the step also gets variables of its service (PRICE, DB_PASSWORD): to avoid that,
+        # override them in the step, or make the step a job
     platform: linux/arm64
     # WARNING: the attributes of instances are not imported: run `swarmlet node update --label-add tier=VALUE HOST`
     # WARNING: the task's cpu and memory now limit each container, not their sum
