@@ -11,6 +11,7 @@ use crate::yaml::Mapping;
 /// Where the defaults of ECS differ from those of Compose.
 const HEALTH_TIMEOUT_SECONDS: i64 = 5;
 const STOP_TIMEOUT_SECONDS: i64 = 30;
+const LOG_DEFAULTS: [(&str, &str); 2] = [("mode", "non-blocking"), ("max-buffer-size", "10m")];
 
 /// A text for a key in which swarmlet would fill in placeholders.
 pub(super) fn literal(field: &Field<'_>) -> Option<String> {
@@ -101,8 +102,11 @@ pub(super) fn options(
     out: &mut Mapping,
 ) {
     let health = container.get("healthCheck");
-    if health.get("command").exists() {
-        let mut test = health.get("command").texts();
+    let mut test = health.get("command").texts();
+    if test.is_empty() {
+        // ECS ignores the HEALTHCHECK of an image, while swarmlet would replace a task that fails it.
+        out.set("healthcheck.disable", true);
+    } else {
         // Examples of AWS leave this word out.
         if test
             .first()
@@ -259,6 +263,16 @@ fn logging(container: &Field<'_>, stack: &mut Stack, out: &mut Mapping) {
                     container.get("name").text().unwrap_or_default()
                 ),
             );
+        }
+    }
+    let is_blocking = options
+        .iter()
+        .any(|(key, value)| *key == "mode" && value != "non-blocking");
+    if !is_blocking && !driver.is_empty() {
+        for (key, value) in LOG_DEFAULTS {
+            if options.iter().all(|(given, _)| *given != key) {
+                options.push((key, value.to_owned()));
+            }
         }
     }
     out.set(

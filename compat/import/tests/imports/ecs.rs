@@ -2,7 +2,7 @@
 
 use proptest::proptest;
 use serde_json::{Value, json};
-use swarmlet_core::model::{Part, VariablePart, variable};
+use swarmlet_core::model::{HealthTest, Part, VariablePart, variable};
 use swarmlet_import::{Import, ImportError};
 
 use crate::{check_golden, deployed, sample, texts};
@@ -222,4 +222,39 @@ fn a_step_runs_the_default_command_with_the_variables_of_its_service() {
             .concat()
             .contains("also gets variables of its service (PORT):")
     );
+}
+
+#[test]
+fn the_health_check_of_an_image_is_off() {
+    let stack = deployed(&of_json(
+        &json!([{"name": "a", "image": "a"}, {"name": "b", "image": "b"}]),
+    ));
+    let containers = stack.services[0].spec.task.containers.iter();
+    let tests = containers.map(|container| container.health.clone().unwrap().test);
+    assert_eq!(
+        Vec::from_iter(tests),
+        [HealthTest::Disabled, HealthTest::Disabled]
+    );
+}
+
+#[test]
+fn logs_block_only_on_request() {
+    for (given, expected) in [
+        (
+            json!({}),
+            json!({"mode": "non-blocking", "max-buffer-size": "10m"}),
+        ),
+        (
+            json!({"max-buffer-size": "2m"}),
+            json!({"mode": "non-blocking", "max-buffer-size": "2m"}),
+        ),
+        (json!({"mode": "blocking"}), json!({"mode": "blocking"})),
+    ] {
+        let logs = json!({"logDriver": "fluentd", "options": given});
+        let stack = deployed(&of_json(
+            &json!([{"name": "a", "image": "a", "logConfiguration": logs}]),
+        ));
+        let driver = stack.services[0].spec.task.log_driver.as_ref().unwrap();
+        assert_eq!(json!(driver.options), expected);
+    }
 }

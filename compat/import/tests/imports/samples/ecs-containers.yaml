@@ -5,6 +5,8 @@ services:
     # WARNING: container blog waits for this container, so blog is imported as a sidecar. This
     # service has the ports and the replicas of the whole ECS task
     image: mariadb
+    healthcheck:
+      disable: true
     stop_grace_period: 2m
     volumes:
       - data:/var/lib/mysql
@@ -22,6 +24,8 @@ services:
     # WARNING: [0].linuxParameters.swappiness is not imported: 0
     image: wordpress
     network_mode: service:database
+    healthcheck:
+      disable: true
     stop_grace_period: 30s
     init: true
     ulimits:
@@ -42,6 +46,8 @@ services:
   statistics:
     image: statsd
     network_mode: service:database
+    healthcheck:
+      disable: true
     stop_grace_period: 30s
     # WARNING: essential is false, but the whole task is replaced if this container fails: to avoid
     # that, remove network_mode, which makes it a separate service

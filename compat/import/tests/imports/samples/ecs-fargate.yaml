@@ -31,6 +31,8 @@ services:
         awslogs-group: /ecs/shop
         awslogs-region: eu-west-1
         tag: "ecs/app/{{.ID}}"
+        mode: non-blocking
+        max-buffer-size: 10m
     # WARNING: EFS with TLS needs amazon-efs-utils on each host, and this line in /etc/fstab:
     # `fs-0123:/ /mnt/efs/fs-0123-fsap-1 efs _netdev,tls,iam,accesspoint=fsap-1 0 0`. EFS then
     # checks the hosts' role, not the task's
@@ -79,6 +81,8 @@ services:
   proxy:
     image: nginx
     network_mode: service:app
+    healthcheck:
+      disable: true
     stop_grace_period: 30s
     # WARNING: taskDefinition.containerDefinitions[2].logConfiguration is not imported:
     # {"logDriver":"awsfirelens","options":{"Name":"datadog"}}
