@@ -154,6 +154,13 @@ impl<'a> Field<'a> {
         self.input.used.borrow_mut().insert(self.address());
     }
 
+    /// Calls `reader`, and then forgets which values of this input it has read.
+    pub(crate) fn forget_reads_of(&self, reader: impl FnOnce()) {
+        let before = self.input.used.borrow().clone();
+        reader();
+        self.input.used.replace(before);
+    }
+
     /// Ignores the keys of a list that is separated by spaces.
     pub(crate) fn ignore_keys(&self, keys: &str) {
         keys.split_whitespace()

@@ -41,7 +41,13 @@ pub fn ecs(files: &[(String, Vec<u8>)], host_role: &str) -> Result<Import, Impor
         has_several_tasks: pairs.len() > 1,
     };
     for pair in &pairs {
-        task::add(pair, &mut stack);
+        // Services may share a definition, and each of them needs its warnings.
+        pair.definition
+            .forget_reads_of(|| task::add(pair, &mut stack));
+    }
+    for pair in &pairs {
+        pair.definition.ignore();
+        pair.tags.ignore();
     }
     for (_, input) in &inputs {
         stack.document.root.warn_all(input.root().take_unused());

@@ -66,19 +66,20 @@ pub(super) fn add(workload: &Workload<'_>, stack: &mut Stack) {
     }
     service::write(workload, &mut main);
     resources::write(first, &task, &mut main);
+    restart_always(&mut main);
     if !workload.service.exists()
         && workload
             .containers
             .iter()
             .all(|one| one.get("portMappings").items().is_empty())
     {
+        let restart = main.get("restart").map_or("", |_| ", and remove restart");
         main.warn_at(
             "image",
-            "this is a service, which restarts when it exits: for a task that runs once, set \
-            deploy.mode to replicated-job, and remove restart",
+            format!("this is a service, which restarts when it exits: for a task that runs once, set deploy.mode to \
+                 replicated-job{restart}"),
         );
     }
-    restart_always(&mut main);
     let sidecars = task.sidecars(stack, &mut main);
     workload.definition.ignore_keys(BOOKKEEPING);
     stack
@@ -88,6 +89,7 @@ pub(super) fn add(workload: &Workload<'_>, stack: &mut Stack) {
         [
             workload.definition.take_unused(),
             workload.service.take_unused(),
+            workload.tags.take_unused(),
         ]
         .concat(),
     );

@@ -18,6 +18,17 @@ fn of_bytes(bytes: impl Into<Vec<u8>>) -> Result<Import, ImportError> {
     swarmlet_import::ecs(&[("task.json".to_owned(), bytes.into())], "swarmlet-prod")
 }
 
+fn of_files(files: &[Value]) -> Result<Import, ImportError> {
+    let files = files
+        .iter()
+        .map(|json| ("file.json".to_owned(), json.to_string().into_bytes()));
+    swarmlet_import::ecs(&Vec::from_iter(files), "hosts")
+}
+
+fn family(name: &str) -> Value {
+    json!({"family": name, "containerDefinitions": [{"name": "app", "image": "app"}]})
+}
+
 fn of_json(json: &Value) -> Import {
     of_bytes(json.to_string()).unwrap()
 }
@@ -257,4 +268,28 @@ fn logs_block_only_on_request() {
         let driver = stack.services[0].spec.task.log_driver.as_ref().unwrap();
         assert_eq!(json!(driver.options), expected);
     }
+}
+
+#[test]
+fn services_that_share_a_definition_get_the_same_warnings() {
+    let mut definition = family("f");
+    definition["ofTomorrow"] = json!(1);
+    let service = |name| json!({"serviceName": name, "taskDefinition": "f"});
+    assert_eq!(
+        of_files(&[definition, service("a"), service("b")])
+            .unwrap()
+            .warnings,
+        [
+            "services.a: ofTomorrow is not imported: 1",
+            "services.b: ofTomorrow is not imported: 1"
+        ]
+    );
+}
+
+#[test]
+fn advice_names_restart_only_if_the_file_has_it() {
+    let mut definition = family("f");
+    assert!(of_json(&definition).warnings[0].ends_with("replicated-job, and remove restart"));
+    definition["memory"] = json!(512);
+    assert!(of_json(&definition).warnings[0].ends_with("replicated-job"));
 }
