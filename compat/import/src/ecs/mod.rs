@@ -119,6 +119,16 @@ fn parse(file: &str, bytes: &[u8]) -> Result<Input, ImportError> {
     })
 }
 
+/// The service definition of ecspresso has no name, so any key that only services have counts.
+fn is_service(field: &Field<'_>) -> bool {
+    const KEYS: &str = "desiredCount launchType capacityProviderStrategy schedulingStrategy loadBalancers \
+        networkConfiguration deploymentConfiguration deploymentController placementStrategy serviceRegistries";
+    let has_any = |keys: &str| keys.split_whitespace().any(|key| field.get(key).exists());
+    has_any("serviceName")
+        || (has_any(KEYS)
+            && !has_any("image containerDefinitions taskDefinition/containerDefinitions"))
+}
+
 /// Adds the content of a file to the task definitions or to the services.
 fn sort<'a>(
     file: &'a str,
@@ -137,7 +147,7 @@ fn sort<'a>(
     }
     let listed = [root.get("service"), root.clone()]
         .into_iter()
-        .filter(|one| one.get("serviceName").exists());
+        .filter(is_service);
     let listed = Vec::from_iter(listed.chain(root.get("services").items()));
     if !listed.is_empty() {
         services.extend(listed.into_iter().map(|service| (file, service)));
@@ -198,7 +208,14 @@ fn pair<'a>(
     let (mut pairs, mut unused) = (Vec::new(), BTreeSet::from_iter(0..definitions.len()));
     for (file, service) in services {
         let wanted = service.get("taskDefinition").text().unwrap_or_default();
+        if wanted.is_empty() && definitions.len() != 1 {
+            return Err(invalid(
+                file,
+                "the service names no task definition: import it with exactly one, or add \"taskDefinition\": \"FAMILY\"",
+            ));
+        }
         let fits = |one: &Workload<'_>| match one.definition.get("family").text() {
+            _ if wanted.is_empty() => true,
             Some(family) => {
                 wanted
                     .rsplit('/')

@@ -293,3 +293,18 @@ fn advice_names_restart_only_if_the_file_has_it() {
     definition["memory"] = json!(512);
     assert!(of_json(&definition).warnings[0].ends_with("replicated-job"));
 }
+
+#[test]
+fn a_service_of_ecspresso_runs_the_only_definition() {
+    let service = || json!({"desiredCount": 3, "launchType": "FARGATE"});
+    let stack = deployed(&of_files(&[service(), family("shop")]).unwrap());
+    let spec = &stack.services[0].spec;
+    assert_eq!(
+        (spec.name.as_str(), spec.mode.replicas()),
+        ("shop_app", Some(3))
+    );
+    for files in [vec![service()], vec![service(), family("a"), family("b")]] {
+        let error = of_files(&files).unwrap_err().to_string();
+        assert!(error.starts_with("file.json: the service names no task definition"));
+    }
+}
