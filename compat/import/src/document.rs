@@ -98,13 +98,6 @@ impl Document {
     }
 }
 
-/// The beginning of a name as the name of a stack, which the names of all its objects repeat.
-pub(crate) fn short_name(name: &str) -> String {
-    format!("{:.24}", as_key(name))
-        .trim_end_matches(['-', '_', '.'])
-        .to_owned()
-}
-
 /// A name with only the characters that Compose allows in keys.
 pub(crate) fn as_key(name: &str) -> String {
     let parts = name.split(|char: char| !char.is_ascii_alphanumeric() && !"_.".contains(char));

@@ -17,6 +17,7 @@
 mod document;
 mod ecs;
 mod field;
+mod names;
 mod swarm;
 mod units;
 mod yaml;

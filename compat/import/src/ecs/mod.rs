@@ -13,8 +13,9 @@ mod volumes;
 
 use std::collections::BTreeSet;
 
-use crate::document::{Document, as_key, short_name};
+use crate::document::{Document, as_key};
 use crate::field::{Field, Input};
+use crate::names::StackName;
 use crate::{Import, ImportError};
 use access::Access;
 
@@ -33,9 +34,12 @@ pub fn ecs(files: &[(String, Vec<u8>)], host_role: &str) -> Result<Import, Impor
     }
     let pairs = pair(&definitions, &services)?;
     // A fixed name would put unrelated imports into one stack.
-    let name = pairs.first().map_or("", |first| first.name.as_str());
+    let StackName { name, note } = match pairs.first() {
+        Some(first) => StackName::new(&first.name, first.definition.get("family").text()),
+        None => StackName::new("imported", None),
+    };
     let mut stack = Stack {
-        document: Document::new(&short_name(name)),
+        document: Document::new(&name),
         access: Access::new(inputs.iter().map(|(_, input)| input.root())),
         published: BTreeSet::new(),
         has_several_tasks: pairs.len() > 1,
@@ -54,6 +58,7 @@ pub fn ecs(files: &[(String, Vec<u8>)], host_role: &str) -> Result<Import, Impor
     }
     let mut import = stack.document.finish();
     import.notes = stack.access.notes(host_role);
+    import.notes.extend(note);
     Ok(import)
 }
 

@@ -12,8 +12,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::Value;
 use swarmlet_core::model::NAMESPACE_LABEL;
 
-use crate::document::{Document, short_name};
+use crate::document::Document;
 use crate::field::{Field, Input};
+use crate::names::StackName;
 use crate::yaml::Mapping;
 use crate::{Import, ImportError};
 
@@ -31,13 +32,13 @@ pub fn swarm(names: &[String], engine: &ReadEngine<'_>) -> Result<Import, Import
     let (stack, mut chosen) = choose(names, &all)?;
     chosen.sort_by_key(|service| name_of(service));
     // A fixed name would put unrelated imports into one stack.
-    let name = stack.map_or_else(|| short_name(name_of(chosen[0])), str::to_owned);
+    let StackName { name, note } = StackName::new(name_of(chosen[0]), None);
     let mut swarm = Swarm {
         engine,
         stack,
         nodes: list(engine, "/nodes")?,
         tasks: list(engine, "/tasks")?,
-        document: Document::new(&name),
+        document: Document::new(stack.unwrap_or(&name)),
         secrets: Vec::new(),
         writers: BTreeMap::new(),
     };
@@ -47,6 +48,7 @@ pub fn swarm(names: &[String], engine: &ReadEngine<'_>) -> Result<Import, Import
     let mut import = swarm.document.finish();
     import.notes.extend(note_of_ports(&chosen));
     import.notes.extend(volumes::note_of_copies(&swarm.writers));
+    import.notes.extend(note.filter(|_| stack.is_none()));
     import.secrets = swarm.secrets;
     Ok(import)
 }

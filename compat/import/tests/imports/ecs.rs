@@ -171,7 +171,7 @@ fn a_service_gets_the_revision_that_it_runs() {
             stack.services[0].spec.name.as_str(),
             stack.services[0].spec.task.containers[0].image.as_str()
         ),
-        ("web_web", "a:7")
+        ("web-372e2ca1_web", "a:7")
     );
     let import = swarmlet_import::ecs(&[revision(9), service], "hosts").unwrap();
     assert_eq!(
@@ -306,5 +306,42 @@ fn a_service_of_ecspresso_runs_the_only_definition() {
     for files in [vec![service()], vec![service(), family("a"), family("b")]] {
         let error = of_files(&files).unwrap_err().to_string();
         assert!(error.starts_with("file.json: the service names no task definition"));
+    }
+}
+
+#[test]
+fn different_families_get_different_stacks() {
+    for name in ["shop", "a-b", "a_b", "customer-billing-service"] {
+        let import = of_json(&family(name));
+        assert_eq!(
+            (deployed(&import).name.as_str(), import.notes.len()),
+            (name, 0)
+        );
+    }
+    for (name, stack, earlier) in [
+        (
+            "customer-billing-service-production",
+            "customer-billin-d695e5d3",
+            "customer-billing-service",
+        ),
+        (
+            "customer-billing-service-staging",
+            "customer-billin-b614d7ab",
+            "customer-billing-service",
+        ),
+        ("Shop", "shop-787f88fb", "shop"),
+        ("shop_", "shop-21ff9bf4", "shop"),
+        ("a.b", "a-b-c8a085b0", "a-b"),
+    ] {
+        let import = of_json(&family(name));
+        assert_eq!(deployed(&import).name, stack);
+        assert!(import.notes[0].contains(&format!("write \"name: {earlier}\" in the file")));
+    }
+    for (name, stack) in [("web", "web"), ("web-staging", "web-d70f5ac9")] {
+        let service = json!({"serviceName": "web", "taskDefinition": name});
+        assert_eq!(
+            deployed(&of_files(&[family(name), service]).unwrap()).name,
+            stack
+        );
     }
 }
