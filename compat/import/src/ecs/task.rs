@@ -93,15 +93,18 @@ pub(super) fn add(workload: &Workload<'_>, stack: &mut Stack) {
         ]
         .concat(),
     );
-    stack
-        .document
-        .define("services", &task.keys[task.containers.main], main);
+    stack.document.define("services", task.main_key(), main);
     for (key, sidecar) in sidecars {
         stack.document.define("services", key, sidecar);
     }
 }
 
 impl Task<'_> {
+    /// The key of its service in the file.
+    pub(super) fn main_key(&self) -> &str {
+        &self.keys[self.containers.main]
+    }
+
     pub(super) fn has_network_mode(&self, mode: &str) -> bool {
         let given = self.workload.definition.get("networkMode");
         given.is(mode) || (mode == "bridge" && (!given.exists() || given.is("default")))
@@ -140,10 +143,7 @@ impl Task<'_> {
                 Role::Sidecar | Role::RunOnce => {}
             }
             let mut out = self.service(one, stack);
-            out.set(
-                "network_mode",
-                format!("service:{}", self.keys[self.containers.main]),
-            );
+            out.set("network_mode", format!("service:{}", self.main_key()));
             if one.role == Role::Sidecar && !one.is_essential {
                 out.warn(
                     "essential is false, but the whole task is replaced if this container fails: to avoid that, remove network_mode, which makes it a separate service",

@@ -8,6 +8,7 @@ use super::roles::{Container, Role};
 use super::task::Task;
 use crate::document::{as_key, mount};
 use crate::field::Field;
+use crate::names::short_hash;
 use crate::yaml::{Mapping, Node};
 
 /// The options that AWS recommends for EFS.
@@ -136,7 +137,8 @@ fn source(
         .iter()
         .find(|volume| volume.get("name").peek() == name);
     let mut definition = Mapping::default();
-    let mut identity = format!("{} {name}", task.workload.name);
+    let mut identity = format!("{} {name}", task.main_key());
+    let mut wanted_key = name.to_owned();
     if let Some(volume) = volume {
         volume.ignore_keys("name");
         let (efs, docker) = (
@@ -156,7 +158,7 @@ fn source(
         } else {
             docker.get("scope").is("task");
             driver(&docker, &mut definition);
-            temporary(name, task, &mut definition);
+            wanted_key = temporary(name, task, &mut definition);
         }
         definition.warn_all(volume.take_unused());
     } else {
@@ -165,7 +167,7 @@ fn source(
              storage, add driver and driver_opts to the volume",
         );
     }
-    let key = stack.document.key("volumes", &identity, name);
+    let key = stack.document.key("volumes", &identity, &wanted_key);
     stack.document.define("volumes", &key, definition);
     ("volume", key)
 }
@@ -201,36 +203,41 @@ fn shared(docker: &Field<'_>, name: &str, task: &Task<'_>, out: &mut Mapping) {
     out.set("name", escape_braces(name));
 }
 
-/// A name with the node ties no task to a host. Sidecars cannot use the identifier of their task.
-fn temporary(name: &str, task: &Task<'_>, out: &mut Mapping) {
-    let mounts = |one: &Container<'_>| {
-        one.field
-            .get("mountPoints")
-            .items()
+/// Defines a volume that ECS made for each task, and returns the key that it should have.
+///
+/// Sidecars cannot mount a volume that is named after their task. Docker fills only an empty volume from an image, so the
+/// name has a hash of the images instead. A name with the node ties no task to a host.
+fn temporary(name: &str, task: &Task<'_>, out: &mut Mapping) -> String {
+    const CONSEQUENCE: &str = "A new task finds the old files, and they hide the files of a newer image: use a new \
+        tag for each release and import again, or rename the volume. Old volumes stay until you remove them";
+    let mounts = |one: &&Container<'_>| {
+        let points = one.field.get("mountPoints").items();
+        points
             .iter()
             .any(|point| point.get("sourceVolume").peek() == name)
     };
-    if task
-        .containers
-        .all
-        .iter()
-        .any(|one| one.role == Role::Step && mounts(one))
-    {
-        return out.warn("ECS made this volume for each task. A pre_start step fills the volume, so all tasks now \
-             share one volume, and run on the same host");
+    let users = Vec::from_iter(task.containers.all.iter().filter(mounts));
+    let mut parts = Vec::from_iter(users.iter().filter_map(|one| one.field.get("image").text()));
+    parts.sort_unstable();
+    parts.extend(task.workload.definition.get("family").text());
+    parts.push(task.main_key());
+    let versioned = format!("{}-{}", as_key(name), short_hash(&parts));
+    if users.iter().any(|one| one.role == Role::Step) {
+        out.warn(format!(
+            "ECS made this volume for each task. A pre_start step fills the volume, so all tasks now share one \
+             volume, and run on the same host. {CONSEQUENCE}"
+        ));
+        return versioned;
     }
-    out.warn(
-        "ECS made this volume for each task. The volume now keeps its files if a task is replaced on the same \
-         host",
-    );
+    out.warn(format!(
+        "ECS made this volume for each task, but now each replica keeps it on its host. {CONSEQUENCE}"
+    ));
+    let owner = as_key(&task.workload.name);
     out.set(
         "name",
-        format!(
-            "{}_{}-{{{{.Node.ID}}}}-{{{{.Task.Slot}}}}",
-            as_key(&task.workload.name),
-            as_key(name)
-        ),
+        format!("{owner}_{versioned}-{{{{.Node.ID}}}}-{{{{.Task.Slot}}}}"),
     );
+    name.to_owned()
 }
 
 /// Docker's driver has neither TLS nor access points. Mounting without them would expose other files, unencrypted.

@@ -107,9 +107,10 @@ volumes:
       o: addr=fs-0123.efs.eu-west-1.amazonaws.com,nfsvers=4.1,rsize=1048576,wsize=1048576,hard,timeo=600,retrans=2,noresvport
       device: ":/uploads"
   sockets:
-    # WARNING: ECS made this volume for each task. The volume now keeps its files if a task is
-    # replaced on the same host
-    name: "shop_sockets-{{.Node.ID}}-{{.Task.Slot}}"
+    # WARNING: ECS made this volume for each task, but now each replica keeps it on its host. A new
+    # task finds the old files, and they hide the files of a newer image: use a new tag for each
+    # release and import again, or rename the volume. Old volumes stay until you remove them
+    name: "shop_sockets-e26e8d76-{{.Node.ID}}-{{.Task.Slot}}"
 
 secrets:
   db_password:
