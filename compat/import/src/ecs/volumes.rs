@@ -18,6 +18,9 @@ const NFS_OPTIONS: &str =
 /// Where the hosts mount EFS if Docker's driver cannot.
 const EFS_DIRECTORY: &str = "/mnt/efs/";
 
+/// Stands for the place where the hosts mount any other shared storage.
+const STORAGE_DIRECTORY: &str = "/mnt/ecs-storage/";
+
 /// For a step, `out` is its service.
 pub(super) fn write(one: &Container<'_>, task: &Task<'_>, stack: &mut Stack, out: &mut Mapping) {
     let mut points = Vec::from_iter(
@@ -79,7 +82,7 @@ pub(super) fn write(one: &Container<'_>, task: &Task<'_>, stack: &mut Stack, out
     }
 }
 
-/// ECS creates a missing path. Those of the system exist, and a missing mount of EFS must stop the task.
+/// ECS creates a missing path. Those of the system exist, and a missing mount of shared storage must stop the task.
 fn is_created(path: &str) -> bool {
     let mount = Mount {
         kind: MountKind::Bind,
@@ -88,7 +91,9 @@ fn is_created(path: &str) -> bool {
         read_only: false,
         options: MountOptions::default(),
     };
-    mount.is_written_data() && !path.starts_with(EFS_DIRECTORY)
+    mount.is_written_data()
+        && !path.starts_with(EFS_DIRECTORY)
+        && !path.starts_with(STORAGE_DIRECTORY)
 }
 
 /// Gives a service the mount that its step needs, unless the target is taken. Returns a warning if the service changes.
@@ -152,6 +157,17 @@ fn source(
                 return ("bind", path);
             }
             nfs(&efs, stack, &mut definition);
+        } else if let Some(kind) = unknown_storage(volume) {
+            let path = format!("{STORAGE_DIRECTORY}{}", as_key(name));
+            let text = format!(
+                "volume {name} has {kind}, which is not imported: mount that storage on each host, and replace {path} \
+                 with its directory"
+            );
+            out.warn_at("volumes", &text);
+            if !stack.document.mistakes.contains(&text) {
+                stack.document.mistakes.push(text);
+            }
+            return ("bind", path);
         } else if docker.get("scope").is("shared") {
             identity = name.to_owned();
             shared(&docker, name, task, &mut definition);
@@ -170,6 +186,15 @@ fn source(
     let key = stack.document.key("volumes", &identity, &wanted_key);
     stack.document.define("volumes", &key, definition);
     ("volume", key)
+}
+
+/// The key of storage such as S3 Files or FSx. A local volume in its place would lack the data.
+fn unknown_storage<'a>(volume: &Field<'a>) -> Option<&'a str> {
+    volume.entries().into_iter().find_map(|(key, field)| {
+        let lower_case = key.to_ascii_lowercase();
+        let kind = lower_case.strip_suffix("volumeconfiguration")?;
+        (field.exists() && !["docker", "efs"].contains(&kind)).then_some(key)
+    })
 }
 
 fn driver(docker: &Field<'_>, out: &mut Mapping) {

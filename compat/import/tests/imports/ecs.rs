@@ -373,3 +373,20 @@ fn a_new_image_gets_a_new_task_volume() {
         assert_eq!(sources(image, step), [name]);
     }
 }
+
+#[test]
+fn shared_storage_never_becomes_a_local_volume() {
+    for kind in [
+        "s3filesVolumeConfiguration",
+        "fsxWindowsFileServerVolumeConfiguration",
+    ] {
+        let mut definition = family("f");
+        definition["volumes"] = json!([{"name": "data", kind: {"rootDirectory": "/"}}]);
+        definition["containerDefinitions"][0]["mountPoints"] =
+            json!([{"sourceVolume": "data", "containerPath": "/d"}]);
+        let import = of_json(&definition);
+        assert!(import.mistakes[0].starts_with(&format!("volume data has {kind}, which is not")));
+        assert!(import.yaml.contains("- /mnt/ecs-storage/data:/d\n"));
+        assert!(!import.warnings.concat().contains("for each task"));
+    }
+}
