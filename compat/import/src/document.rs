@@ -15,6 +15,8 @@ pub(crate) struct Document {
     pub(crate) mistakes: Vec<String>,
     /// The key of each definition, by its section and by what it stands for in the old system.
     keys: BTreeMap<(&'static str, String), String>,
+    /// The keys in use, each with the last number that was appended to it for another definition.
+    numbers: BTreeMap<(&'static str, String), u32>,
 }
 
 impl Document {
@@ -28,6 +30,7 @@ impl Document {
             root,
             mistakes: Vec::new(),
             keys: BTreeMap::new(),
+            numbers: BTreeMap::new(),
         }
     }
 
@@ -38,16 +41,12 @@ impl Document {
             return key.clone();
         }
         let mut key = wanted.clone();
-        for number in 2.. {
-            if !self
-                .keys
-                .iter()
-                .any(|((other, _), taken)| *other == section && *taken == key)
-            {
-                break;
-            }
+        while self.numbers.contains_key(&(section, key.clone())) {
+            let number = self.numbers.entry((section, wanted.clone())).or_insert(1);
+            *number += 1;
             key = format!("{wanted}-{number}");
         }
+        self.numbers.insert((section, key.clone()), 1);
         self.keys.insert(id, key.clone());
         key
     }

@@ -22,7 +22,7 @@ mod swarm;
 mod units;
 mod yaml;
 
-pub use ecs::ecs;
+pub use ecs::{MAX_ECS_FILE_BYTES, MAX_ECS_TOTAL_BYTES, ecs};
 pub use swarm::{MountedSecret, ReadEngine, SwarmSecret, swarm};
 
 /// A Compose file, and what its user must know.

@@ -3,12 +3,12 @@
 mod secrets;
 
 use std::io::Read;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use swarmlet_import::{Import, ImportError};
+use swarmlet_import::{Import, ImportError, MAX_ECS_FILE_BYTES, MAX_ECS_TOTAL_BYTES};
 
 use crate::args::{ImportCommand, ImportSwarmArgs};
 use crate::local_engine::LocalEngine;
@@ -18,9 +18,6 @@ use crate::remote::Target;
 /// A manager of Docker Swarm reports a lost quorum after 20 s.
 const ENGINE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The limit of a Compose file. A task definition has at most 64 KiB.
-const MAX_FILE_BYTES: u64 = 16 << 20;
-
 /// Runs an `import` command.
 ///
 /// # Errors
@@ -29,15 +26,9 @@ pub(crate) async fn run(command: ImportCommand, target: &Target) -> Result<ExitC
     let (import, flag) = match &command {
         ImportCommand::Swarm(args) => (swarm(args, target).await?, &args.strict),
         ImportCommand::Ecs(args) => {
-            let files = args
-                .files
-                .iter()
-                .map(|path| Ok((path.display().to_string(), read(path)?)));
+            let files = read_all(&args.files)?;
             (
-                show(swarmlet_import::ecs(
-                    &files.collect::<Result<Vec<_>>>()?,
-                    &args.host_role,
-                )?)?,
+                show(swarmlet_import::ecs(&files, &args.host_role)?)?,
                 &args.strict,
             )
         }
@@ -89,6 +80,20 @@ fn show(import: Import) -> Result<Import> {
     Ok(import)
 }
 
+/// Stops just beyond the limits of the import, which then refuses the files.
+fn read_all(paths: &[PathBuf]) -> Result<Vec<(String, Vec<u8>)>> {
+    let (mut files, mut total) = (Vec::new(), 0);
+    for path in paths {
+        let bytes = read(path)?;
+        total += bytes.len();
+        files.push((path.display().to_string(), bytes));
+        if total > MAX_ECS_TOTAL_BYTES {
+            break;
+        }
+    }
+    Ok(files)
+}
+
 fn read(path: &Path) -> Result<Vec<u8>> {
     let failed = || format!("cannot read {}", path.display());
     let source: Box<dyn Read> = if path == Path::new("-") {
@@ -98,13 +103,8 @@ fn read(path: &Path) -> Result<Vec<u8>> {
     };
     let mut bytes = Vec::new();
     source
-        .take(MAX_FILE_BYTES + 1)
+        .take(MAX_ECS_FILE_BYTES as u64 + 1)
         .read_to_end(&mut bytes)
         .with_context(failed)?;
-    anyhow::ensure!(
-        bytes.len() as u64 <= MAX_FILE_BYTES,
-        "{} is larger than 16 MiB: specify a task definition file",
-        path.display()
-    );
     Ok(bytes)
 }

@@ -8,6 +8,9 @@ use swarmlet_core::model::{AwsSecret, RoleArn};
 use crate::field::Field;
 use crate::yaml::Mapping;
 
+/// A longer text is no partition, region or account. Each resource of a policy would repeat it.
+const MAX_ARN_PART_BYTES: usize = 64;
+
 /// The permissions that the imported services need.
 #[derive(Debug, Default)]
 pub(super) struct Access {
@@ -59,7 +62,7 @@ impl Access {
             (&mut self.region, region),
             (&mut self.account, account),
         ] {
-            if !text.is_empty()
+            if (1..=MAX_ARN_PART_BYTES).contains(&text.len())
                 && text
                     .chars()
                     .all(|char| char.is_ascii_alphanumeric() || char == '-')

@@ -4,6 +4,7 @@
 
 mod access;
 mod container;
+mod limits;
 mod ports;
 mod resources;
 mod roles;
@@ -18,21 +19,26 @@ use crate::field::{Field, Input};
 use crate::names::StackName;
 use crate::{Import, ImportError};
 use access::Access;
+pub use limits::{MAX_ECS_FILE_BYTES, MAX_ECS_TOTAL_BYTES};
 
 /// Imports JSON files, each with its name and content. `host_role` is the name of the IAM role of the cluster's hosts.
 ///
 /// # Errors
-/// A file is no task definition and no list of services, or a service lacks its task definition.
+/// A file is no task definition and no list of services, a service lacks its task definition, or the input is too large.
 pub fn ecs(files: &[(String, Vec<u8>)], host_role: &str) -> Result<Import, ImportError> {
+    limits::check_bytes(files)?;
     let inputs = files
         .iter()
         .map(|(name, bytes)| Ok((name.as_str(), parse(name, bytes)?)));
     let inputs = inputs.collect::<Result<Vec<_>, ImportError>>()?;
     let (mut definitions, mut services) = (Vec::new(), Vec::new());
     for (file, input) in &inputs {
+        limits::check_json(file, "the file", input.root().peek(), 0)?;
         sort(file, &input.root(), &mut definitions, &mut services)?;
+        limits::check_service_count(file, definitions.len().max(services.len()))?;
     }
     let pairs = pair(&definitions, &services)?;
+    limits::check_workloads(&pairs)?;
     // A fixed name would put unrelated imports into one stack.
     let StackName { name, note } = match pairs.first() {
         Some(first) => StackName::new(&first.name, first.definition.get("family").text()),
@@ -74,6 +80,8 @@ struct Stack {
 /// A task definition with the service that runs it. The service is `null` if the files have none.
 struct Workload<'a> {
     name: String,
+    /// The file with the definition.
+    file: &'a str,
     definition: Field<'a>,
     containers: Vec<Field<'a>>,
     service: Field<'a>,
@@ -186,6 +194,7 @@ fn sort<'a>(
         .or_else(|| containers[0].get("name").text());
     definitions.push(Workload {
         name: name.unwrap_or("imported").to_owned(),
+        file,
         service: root.absent(),
         tags: root.get("tags"),
         definition,
@@ -205,6 +214,7 @@ fn pair<'a>(
             .text()
             .unwrap_or(&of.name)
             .to_owned(),
+        file: of.file,
         definition: of.definition.clone(),
         containers: of.containers.clone(),
         service: service.clone(),

@@ -88,11 +88,13 @@ impl<'a> Containers<'a> {
     }
 }
 
+pub(super) fn name_of<'a>(container: &Field<'a>) -> &'a str {
+    container.get("name").text().unwrap_or("app")
+}
+
 fn read<'a>(field: &Field<'a>, all: &[Field<'a>]) -> Container<'a> {
-    let position = |name: &str| {
-        all.iter()
-            .position(|other| other.get("name").text() == Some(name))
-    };
+    let names = Vec::from_iter(all.iter().map(|other| other.get("name").text()));
+    let position = |name: &str| names.iter().position(|other| *other == Some(name));
     let dependency = |entry: Field<'_>| {
         let index = entry
             .get("containerName")
@@ -125,7 +127,7 @@ fn read<'a>(field: &Field<'a>, all: &[Field<'a>]) -> Container<'a> {
     let is_router = field.get("firelensConfiguration/type").exists() && all.len() > 1;
     Container {
         field: field.clone(),
-        name: field.get("name").text().unwrap_or("app"),
+        name: name_of(field),
         role: if is_router {
             Role::LogRouter
         } else {

@@ -1,6 +1,7 @@
 //! One task definition: a service, its sidecars and its steps.
 
-use std::collections::BTreeSet;
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::roles::{Container, Containers, Role};
 use super::{Stack, Workload, container, ports, resources, service, short_key, volumes};
@@ -18,6 +19,8 @@ pub(super) struct Task<'a> {
     pub(super) containers: Containers<'a>,
     /// The key in the file for each container.
     keys: Vec<String>,
+    /// The key in the file for each volume that is translated already, by its name on ECS.
+    pub(super) volume_keys: RefCell<BTreeMap<String, String>>,
 }
 
 pub(super) fn add(workload: &Workload<'_>, stack: &mut Stack) {
@@ -44,6 +47,7 @@ pub(super) fn add(workload: &Workload<'_>, stack: &mut Stack) {
     let task = Task {
         workload,
         keys: keys.collect(),
+        volume_keys: RefCell::default(),
         containers,
     };
     let first = &task.containers.all[task.containers.main];
@@ -260,7 +264,7 @@ impl Task<'_> {
                 .iter()
                 .filter_map(|link| link.peek().as_str())
             {
-                link.split(':')
+                link.splitn(2, ':')
                     .for_each(|name| out.push("extra_hosts", format!("{name}=127.0.0.1")));
             }
             for control in field.get("systemControls").items() {

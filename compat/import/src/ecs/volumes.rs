@@ -137,6 +137,9 @@ fn source(
     stack: &mut Stack,
     out: &mut Mapping,
 ) -> (&'static str, String) {
+    if let Some(key) = task.volume_keys.borrow().get(name) {
+        return ("volume", key.clone());
+    }
     let volumes = task.workload.definition.get("volumes").items();
     let volume = volumes
         .iter()
@@ -185,6 +188,9 @@ fn source(
     }
     let key = stack.document.key("volumes", &identity, &wanted_key);
     stack.document.define("volumes", &key, definition);
+    task.volume_keys
+        .borrow_mut()
+        .insert(name.to_owned(), key.clone());
     ("volume", key)
 }
 

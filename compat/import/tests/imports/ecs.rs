@@ -390,3 +390,41 @@ fn shared_storage_never_becomes_a_local_volume() {
         assert!(!import.warnings.concat().contains("for each task"));
     }
 }
+
+#[test]
+fn input_beyond_a_limit_is_refused() {
+    let list = |count: usize| json!(vec![json!({}); count]);
+    let with = |key: &str, value: Value| json!([{"name": "a", "image": "a", key: value}]);
+    let command = |bytes: usize| with("command", json!(["x".repeat(bytes)]));
+    let services = |count: usize| json!({"services": list(count)});
+    let nested = (0..15).fold(json!(1), |inner, _| json!([inner]));
+    let lent = json!([{"name": "a", "mountPoints": list(51)}, {"volumesFrom": [{"sourceContainer": "a"}]}]);
+    for (files, expected) in [
+        (vec![command(1 << 20)], "the file is larger than 1 MiB"),
+        (vec![command(900_000); 5], "more than 4 MiB"),
+        (vec![command(60_000), services(9)], "more than 512 KiB"),
+        (vec![services(101)], "more than 100 services"),
+        (vec![list(21)], "21 containers: use at most 20"),
+        (vec![lent], "102 mounts: use at most 100"),
+        (
+            vec![with("mountPoints", list(21))],
+            "21 mounts of one volume",
+        ),
+        (
+            vec![with("mountPoints", list(20)), services(51)],
+            "more than 1000 mounts",
+        ),
+        (
+            vec![json!({"Volumes": list(101)})],
+            "Volumes has 101 entries",
+        ),
+        (vec![with("environment", list(1001))], "1001 entries"),
+        (vec![with("deep", nested)], "deep has 17 levels"),
+        (vec![family(&"f".repeat(2049))], "family has 2049 bytes"),
+    ] {
+        let error = of_files(&files).unwrap_err().to_string();
+        assert!(error.contains(expected), "{error}");
+    }
+    let import = of_files(&[with("environment", list(1000)), services(100)]).unwrap();
+    assert_eq!(deployed(&import).services[99].spec.name, "a_a-100");
+}
