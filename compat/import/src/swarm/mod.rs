@@ -5,6 +5,7 @@ mod files;
 mod networks;
 mod placement;
 mod service;
+mod split_volumes;
 mod volumes;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,6 +18,7 @@ use crate::field::{Field, Input};
 use crate::names::StackName;
 use crate::yaml::Mapping;
 use crate::{Import, ImportError};
+use split_volumes::VolumeGroup;
 
 pub use files::{MountedSecret, SwarmSecret};
 
@@ -41,12 +43,21 @@ pub fn swarm(names: &[String], engine: &ReadEngine<'_>) -> Result<Import, Import
         document: Document::new(stack.unwrap_or(&name)),
         secrets: Vec::new(),
         writers: BTreeMap::new(),
+        split_groups: Vec::new(),
     };
+    swarm.split_groups = VolumeGroup::find_split(&chosen, &swarm);
     for service in &chosen {
         service::add(service, &mut swarm)?;
     }
     let mut import = swarm.document.finish();
     import.notes.extend(note_of_ports(&chosen));
+    for group in &swarm.split_groups {
+        swarm
+            .writers
+            .retain(|volume, _| !group.volumes.contains(volume));
+        import.notes.push(group.note());
+        import.mistakes.extend(group.mistake());
+    }
     import.notes.extend(volumes::note_of_copies(&swarm.writers));
     import.notes.extend(note.filter(|_| stack.is_none()));
     import.secrets = swarm.secrets;
@@ -64,6 +75,7 @@ struct Swarm<'a> {
     secrets: Vec<SwarmSecret>,
     /// The hosts on which running tasks write to each local volume.
     writers: BTreeMap<String, BTreeSet<String>>,
+    split_groups: Vec<VolumeGroup>,
 }
 
 impl Swarm<'_> {

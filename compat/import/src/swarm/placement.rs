@@ -17,7 +17,7 @@ pub(super) fn write(
     swarm: &Swarm<'_>,
     deploy: &mut Mapping,
 ) {
-    // The registry has named them, and does so again.
+    // A deployment reads the platforms of the image from its registry.
     placement.ignore_keys("Platforms");
     let mut constraints = placement.get("Constraints").texts();
     for constraint in &mut constraints {
@@ -40,9 +40,14 @@ pub(super) fn write(
         }
     }
     let is_tie = |constraint: &String| constraint.replace(' ', "").starts_with("node.hostname==");
-    if !constraints.iter().any(is_tie)
-        && let Some(host) = host_of_data(service, data, swarm, deploy)
-    {
+    let is_tied = constraints.iter().any(is_tie);
+    let mut groups = swarm.split_groups.iter();
+    if let Some(group) = groups.find(|group| group.services.contains(super::name_of(service))) {
+        deploy.warn(group.warning());
+        if !is_tied {
+            constraints.push(format!("node.hostname == {}", group.host()));
+        }
+    } else if !is_tied && let Some(host) = host_of_data(service, data, swarm, deploy) {
         let tie = format!("node.hostname == {host}");
         deploy.warn(format!(
             "{tie} is added, because the tasks write to {} on that host. To keep the old service on that host too, \
@@ -73,6 +78,11 @@ pub(super) fn write(
     );
 }
 
+pub(super) fn is_global(service: &Value) -> bool {
+    let mode = &service["Spec"]["Mode"];
+    mode["Global"].is_object() || mode["GlobalJob"].is_object()
+}
+
 /// The one host that has the current data. On any other one, a new task could find an old copy, and would not see a
 /// container of Docker Swarm that still writes to shared storage.
 fn host_of_data<'a>(
@@ -81,12 +91,7 @@ fn host_of_data<'a>(
     swarm: &'a Swarm<'_>,
     deploy: &mut Mapping,
 ) -> Option<&'a str> {
-    if data.is_empty()
-        || service["Spec"]["Mode"]
-            .as_object()?
-            .keys()
-            .any(|mode| mode.starts_with("Global"))
-    {
+    if data.is_empty() || is_global(service) {
         return None;
     }
     let mut hosts = BTreeSet::from_iter(

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
-use swarmlet_core::model::{Mount, MountKind, Placeholder};
+use swarmlet_core::model::{Mount, MountKind, Placeholder, VolumeDriver};
 
 use super::{Swarm, labels, name_of};
 use crate::document::mount;
@@ -22,22 +22,10 @@ pub(super) fn write(
 ) -> Vec<String> {
     let mut data = Vec::new();
     for field in mounts.items() {
-        let kind = match field.get("Type").peek().as_str().unwrap_or("bind") {
-            "bind" => MountKind::Bind,
-            "volume" => MountKind::Volume,
-            "tmpfs" => MountKind::Tmpfs,
-            _ => continue,
+        let Some(written) = read(&field, service) else {
+            continue;
         };
-        field.ignore_keys("Type Consistency");
-        let source = field.get("Source").text().unwrap_or_default();
-        let written = Mount {
-            kind,
-            // The service may get another name.
-            source: source.replace("{{.Service.Name}}", name_of(service)),
-            target: field.get("Target").text().unwrap_or_default().to_owned(),
-            read_only: field.get("ReadOnly").is_on(),
-            options: swarmlet_core::model::MountOptions::default(),
-        };
+        let (kind, source) = (written.kind, field.get("Source").text().unwrap_or_default());
         if has_identifier(&written.source, service) {
             out.warn_at(
                 "volumes",
@@ -52,8 +40,7 @@ pub(super) fn write(
             MountKind::Tmpfs => out.push("tmpfs", tmpfs(&field.get("TmpfsOptions"), &written)),
             MountKind::Volume => volume(&field.get("VolumeOptions"), &written, swarm, out),
         }
-        let is_local = field.get("VolumeOptions/DriverConfig").peek()["Options"].is_null();
-        if written.is_written_data() && kind == MountKind::Volume && is_local {
+        if written.is_written_data() && kind == MountKind::Volume && is_local(&field) {
             record_writers(service, &written.source, swarm);
         }
         if written.is_written_data() {
@@ -61,6 +48,39 @@ pub(super) fn write(
         }
     }
     data
+}
+
+/// A mount without its options. `None` for a type that swarmlet does not support.
+pub(super) fn read(field: &Field<'_>, service: &Value) -> Option<Mount> {
+    let kind = match field.get("Type").peek().as_str().unwrap_or("bind") {
+        "bind" => MountKind::Bind,
+        "volume" => MountKind::Volume,
+        "tmpfs" => MountKind::Tmpfs,
+        _ => return None,
+    };
+    field.ignore_keys("Type Consistency");
+    let source = field.get("Source").text().unwrap_or_default();
+    Some(Mount {
+        kind,
+        // The service may get another name.
+        source: source.replace("{{.Service.Name}}", name_of(service)),
+        target: field.get("Target").text().unwrap_or_default().to_owned(),
+        read_only: field.get("ReadOnly").is_on(),
+        options: swarmlet_core::model::MountOptions::default(),
+    })
+}
+
+/// Whether each host has different data in the volume of a mount.
+pub(super) fn is_local(mount: &Field<'_>) -> bool {
+    let given = mount.get("VolumeOptions/DriverConfig");
+    let options = given.get("Options").pairs().into_iter();
+    let driver = VolumeDriver {
+        name: given.get("Name").text().unwrap_or_default().to_owned(),
+        options: options
+            .map(|(key, value)| (key.to_owned(), value))
+            .collect(),
+    };
+    !driver.is_shared()
 }
 
 fn record_writers(service: &Value, source: &str, swarm: &mut Swarm<'_>) {

@@ -123,6 +123,56 @@ fn a_failed_rollback_pauses() {
     assert_eq!(import.mistakes, [""; 0]);
 }
 
+/// `web` on host1 and `db` on host2 write to one volume with this driver. Each has one of the lists of constraints.
+fn with_shared_volume(driver: &Value, constraints: [&[&str]; 2]) -> Import {
+    let mut engine = engine();
+    for (index, constraints) in constraints.into_iter().enumerate() {
+        let task = &mut engine["/services"][index]["Spec"]["TaskTemplate"];
+        task["Placement"] = json!({"Constraints": constraints});
+        task["ContainerSpec"]["Mounts"] = json!([{"Type": "volume", "Source": "shop_data", "Target": "/d", "VolumeOptions": {"DriverConfig": driver}}]);
+    }
+    engine["/tasks"][0]["ServiceID"] = json!("web");
+    engine["/tasks"][0]["DesiredState"] = json!("running");
+    import(&engine, &["shop"]).unwrap()
+}
+
+#[test]
+fn services_that_share_a_local_volume_get_one_host() {
+    for (of_db, host) in [
+        (&[][..], "host1"),
+        (&["node.id == n2"], "host2"),
+        (&["node.role == worker"], "host2"),
+    ] {
+        let import = with_shared_volume(&Value::Null, [&[], of_db]);
+        assert_eq!(import.mistakes, [""; 0]);
+        assert_eq!(
+            import
+                .yaml
+                .matches(&format!("node.hostname == {host}"))
+                .count(),
+            2
+        );
+        let warnings = import.warnings.concat();
+        assert!(warnings.contains("run on host1, host2, so the copies differ"));
+        assert!(!warnings.contains("--constraint-add"));
+        assert!(
+            import
+                .notes
+                .concat()
+                .ends_with(&format!("volume use shop_data {host}"))
+        );
+    }
+}
+
+#[test]
+fn only_shared_storage_allows_constraints_for_different_hosts() {
+    let apart = [&["node.hostname==host1"][..], &["node.hostname == host2"]];
+    let mistakes = with_shared_volume(&Value::Null, apart).mistakes;
+    assert!(mistakes[0].contains("their constraints name the hosts host1, host2"));
+    let nfs = json!({"Options": {"type": "nfs", "o": "addr=nas", "device": ":/d"}});
+    assert_eq!(with_shared_volume(&nfs, apart).mistakes, [""; 0]);
+}
+
 proptest! {
     #[test]
     fn a_config_keeps_its_bytes(text in texts()) {
