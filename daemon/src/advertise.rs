@@ -5,6 +5,7 @@ pub(crate) mod restart;
 use std::net::{IpAddr, SocketAddr, UdpSocket};
 
 use anyhow::{Context, Result, bail};
+use swarmlet_core::model::released_texts::PUBLIC_ADDRESS;
 use swarmlet_core::model::{Cidr, is_public};
 
 pub use crate::interfaces::is_own;
@@ -83,7 +84,7 @@ fn named(requested: &str, default_port: u16, host: &[Local]) -> Result<SocketAdd
 
 fn warning(public: IpAddr, host: &[Local]) -> (String, String) {
     let risk = format!(
-        "{public} is a public address: traffic to tasks crosses the public network unencrypted, and anyone can reach the \
+        "{public} {PUBLIC_ADDRESS}: traffic to tasks crosses the public network unencrypted, and anyone can reach the \
          task ports"
     );
     let uplink = host.iter().find(|local| local.address() == public);

@@ -60,6 +60,7 @@ use std::fmt::Display;
 use anyhow::{Result, bail};
 use serde::Serialize;
 use serde_json::Value;
+use swarmlet_core::model::released_texts::NOT_ON_REGISTRY;
 use swarmlet_docker_api::View;
 use swarmlet_proto::clock::now;
 
@@ -73,7 +74,7 @@ fn warn(warnings: &[String]) {
         // The text about a registry stays exactly as Docker prints it.
         let is_complete = warning.starts_with("warning: ")
             || warning.starts_with("note: ")
-            || warning.contains("could not be accessed on a registry");
+            || warning.contains(NOT_ON_REGISTRY);
         let label = if is_complete { "" } else { "warning: " };
         crate::message::lines(&format!("{label}{warning}"));
     }

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::inner_volumes::InnerVolume;
+use crate::model::released_texts::ONE_HOST;
 use crate::model::{
     BackupMethod, ContainerSpec, Mount, NAMESPACE_LABEL, Service, ServiceMode, ServiceSpec, Task,
     Timestamp, UpdateConfig, UpdateOrder, printable,
@@ -53,7 +54,7 @@ pub fn two_writers(spec: &ServiceSpec) -> Option<String> {
 }
 
 /// The beginning of the text of [`one_host`], by which `service scale` selects it.
-pub const ONE_HOST_PREFIX: &str = "note: all replicas";
+pub const ONE_HOST_PREFIX: &str = ONE_HOST;
 
 /// Notes that all replicas run on the node of a local volume, unless they did so `before`.
 #[must_use]

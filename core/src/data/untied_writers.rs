@@ -3,14 +3,14 @@
 //! The node has stored that the task [may start alone](crate::local_start::may_start_alone), and cannot learn otherwise
 //! before it has a session again.
 
-use crate::liveness::HAS_LEFT;
 use crate::local_start::is_constrained_to_node;
+use crate::model::released_texts::{HAS_LEFT, TWO_WRITERS};
 use crate::model::{Service, ServiceSpec, Task, TaskState};
 use crate::rules::constraint::all_hold;
 use crate::state::State;
 
 /// The beginning of each warning.
-pub const UNTIED_PREFIX: &str = "warning: risk of two writers";
+pub const UNTIED_PREFIX: &str = TWO_WRITERS;
 
 /// The warnings for a new specification of an existing service.
 #[must_use]

@@ -56,6 +56,7 @@ mod problem;
 mod reach;
 mod release;
 mod release_rules;
+pub mod released_texts;
 mod resources;
 mod restoration;
 mod route;

@@ -330,7 +330,7 @@ impl TaskStatus {
 
     /// The message of a task that failed without ever being healthy, although it had at least
     /// [`DEFAULT_START_PERIOD`](super::HealthCheck::DEFAULT_START_PERIOD).
-    pub const NEVER_HEALTHY: &str = "not healthy in time";
+    pub const NEVER_HEALTHY: &str = super::released_texts::NEVER_HEALTHY;
 
     /// [`ContainerStatus::restarts`], or zero without a container.
     #[must_use]
@@ -400,10 +400,10 @@ impl ContainerStatus {
     pub const MAX_IMAGE_VOLUMES: usize = 16;
 
     /// The text for a [`memory_kill`](Self::memory_kill).
-    pub const MEMORY_KILL: &str = "a process was killed for memory";
+    pub const MEMORY_KILL: &str = super::released_texts::MEMORY_KILL;
 
     /// The reason of an exit that such a kill has caused.
-    pub const OUT_OF_MEMORY: &str = "out of memory";
+    pub const OUT_OF_MEMORY: &str = super::released_texts::OUT_OF_MEMORY;
 }
 
 /// The container of a [sidecar](super::Sidecar).

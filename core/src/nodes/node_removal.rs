@@ -216,7 +216,7 @@ fn may_write(task: &Task) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::liveness::HAS_LEFT;
+    use crate::model::released_texts::HAS_LEFT;
     use crate::model::{Mount, MountKind, Problem, ProblemKind};
     use crate::testing::{World, node, node_id, spec, volume};
 

@@ -1,8 +1,7 @@
 //! Finds the guards of a name, and the guard that a change removes. `apply` names that one in the message of a rollback.
 
+use crate::model::released_texts::{BEFORE_WARNING, ITS_GUARD};
 use crate::model::{PortSpec, RouteOption, ServiceSpec};
-
-const WARNING: &str = "; warning: ";
 
 /// Looks at the routes of the name, of its wildcard and of all names, until one of them has every path.
 pub(crate) fn is_guarded<'a>(
@@ -77,7 +76,7 @@ pub(crate) fn lost_kind(
         .filter(|new| !new.options.has(guard) && !new.is_among(&open))
         .find(is_heir)?;
     Some(format!(
-        "port {} of service {} loses its guard {}",
+        "port {} of service {} loses {ITS_GUARD} {}",
         port.describe(),
         after.name,
         guard.key
@@ -88,11 +87,12 @@ pub(crate) fn lost_kind(
 pub(crate) fn with_warning(message: &str, lost: Option<String>) -> String {
     lost.map_or_else(
         || message.to_owned(),
-        |lost| format!("{message}{WARNING}{lost}"),
+        |lost| format!("{message}{BEFORE_WARNING}{lost}"),
     )
 }
 
 /// The reverse of [`with_warning`].
 pub(crate) fn warning_in(message: &str) -> Option<String> {
-    Some(message.rsplit_once(WARNING)?.1.to_owned()).filter(|it| it.contains("its guard"))
+    Some(message.rsplit_once(BEFORE_WARNING)?.1.to_owned())
+        .filter(|warning| warning.contains(ITS_GUARD))
 }

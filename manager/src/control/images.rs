@@ -14,6 +14,7 @@ use futures_util::future::BoxFuture;
 use tonic::Status;
 
 use swarmlet_core::images;
+use swarmlet_core::model::released_texts::NOT_ON_REGISTRY;
 use swarmlet_core::model::{
     ImageReference, Platform, RegistryAuth, ResolvedImage, ServiceSpec, printable,
 };
@@ -218,7 +219,7 @@ fn kept_digest(image: &str, reason: &str, needs_current: bool) -> Result<String,
 fn warning(image: &str, reason: &str) -> String {
     let (image, reason) = (printable(image), printable(reason));
     format!(
-        "image {image} could not be accessed on a registry to record\n\
+        "image {image} {NOT_ON_REGISTRY} to record\n\
          its digest. Each node will access {image} independently,\n\
          possibly leading to different nodes running different\n\
          versions of the image.\n\

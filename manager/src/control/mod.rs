@@ -38,6 +38,7 @@ use futures_util::Stream;
 use tonic::{Request, Response, Status};
 
 use swarmlet_core::command::Command;
+use swarmlet_core::model::released_texts::MANUAL_ROLLBACK;
 use swarmlet_core::model::{NetworkId, NodeSpec, Role, Service, ServiceId, Task, Version};
 use swarmlet_core::rebalance;
 use swarmlet_core::schema::{self, Asked, Feature};
@@ -220,7 +221,7 @@ impl Control for ControlService {
             let command = Command::RollbackService {
                 id: service.id.clone(),
                 expected: expected(service, request.expected),
-                message: "manually requested rollback".to_owned(),
+                message: MANUAL_ROLLBACK.to_owned(),
             };
             let previous = service.previous_spec.as_deref();
             let mut warnings = specs::check_rollback(state, service, &request)?;

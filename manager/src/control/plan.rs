@@ -9,6 +9,7 @@ use swarmlet_core::deployment;
 use swarmlet_core::difference::Difference;
 use swarmlet_core::hosts;
 use swarmlet_core::images::foreign_builds;
+use swarmlet_core::model::released_texts::NO_SUITABLE_NODE;
 use swarmlet_core::model::{Deployment, NAMESPACE_LABEL, NodeId, NodeSpec, Timestamp, Version};
 use swarmlet_core::plan::{self, Change, Object, Step};
 use swarmlet_core::schema::{self, Asked};
@@ -237,7 +238,7 @@ fn shown(state: &State, step: &Step) -> v1::PlanStep {
         from: step.from.as_ref().map(hostname),
         to: step.to.as_ref().map(hostname),
         reason: step.reason.clone().map(|reason| match hosts::mode(state) {
-            Some(_) if reason.starts_with("no suitable node") => {
+            Some(_) if reason.starts_with(NO_SUITABLE_NODE) => {
                 format!("{reason}; the Auto Scaling group grows if a new host would help")
             }
             _ => reason,

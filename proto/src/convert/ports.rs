@@ -1,5 +1,6 @@
 //! Converts published ports.
 
+use swarmlet_core::model::released_texts::route_option_notice;
 use swarmlet_core::model::{
     Forward, PortMode, PortOptions, PortRoute, PortSpec, PortTls, Protocol, ProxyProtocol,
     RouteOption,
@@ -23,13 +24,9 @@ nested!(PortTls, PortRoute);
 /// A program drops the fields that it does not know, and would serve or store a route without its guard. Each option
 /// therefore adds a notice to `trust_proxy`. A program that knows the option removes it. Any other one refuses the route,
 /// and quotes the notice as an invalid network.
-fn notice(key: &str) -> String {
-    format!("{key} needs a newer version of swarmlet on every node and client")
-}
-
 pub(super) fn remove_known_notices(route: &mut v1::PortRoute) {
     for row in route.options.keys().filter_map(|it| RouteOption::named(it)) {
-        let notice = notice(row.key);
+        let notice = route_option_notice(row.key);
         route.trust_proxy.retain(|entry| *entry != notice);
     }
 }
@@ -37,7 +34,7 @@ pub(super) fn remove_known_notices(route: &mut v1::PortRoute) {
 impl From<&PortRoute> for v1::PortRoute {
     fn from(route: &PortRoute) -> Self {
         let mut trust_proxy: Vec<String> = route.trust_proxy.encode();
-        trust_proxy.extend(route.options.keys().map(|key| notice(key)));
+        trust_proxy.extend(route.options.keys().map(|key| route_option_notice(key)));
         Self {
             hosts: route.hosts.clone(),
             path: route.path.clone(),

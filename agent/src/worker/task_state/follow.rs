@@ -6,6 +6,7 @@
 use std::net::{IpAddr, SocketAddr};
 
 use swarmlet_core::check;
+use swarmlet_core::model::released_texts::PAUSED;
 use swarmlet_core::model::{
     Check, ContainerStatus, HealthCheck, PortSpec, Protocol, ProxyProtocol, TaskState, TaskStatus,
     Timestamp, UnhealthyAction,
@@ -15,9 +16,6 @@ use super::Entry;
 use crate::bound::reachable;
 use crate::check::{Report, Subject};
 use crate::runtime::{Container, ContainerState, Health};
-
-/// The message of a task whose container is paused.
-const PAUSED: &str = "paused";
 
 /// The error of such a task, shown by `service ps`.
 pub(in crate::worker) const RESUME: &str = "paused: receives no connections until docker unpause";

@@ -4,6 +4,7 @@ use std::slice;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use swarmlet_core::model::released_texts::PUBLIC_ADDRESS;
 use swarmlet_core::model::{NodeState, Role};
 use swarmlet_proto::v1;
 use tokio::time::{Instant, sleep};
@@ -125,7 +126,7 @@ impl<'a> Work<'a> {
         eprintln!("{host}: {done}");
         // Other warnings, such as that of two managers, are outdated at the end of the command.
         let warnings = output.lines().filter_map(|it| it.strip_prefix("WARNING: "));
-        for warning in warnings.filter(|it| it.contains("is a public address")) {
+        for warning in warnings.filter(|warning| warning.contains(PUBLIC_ADDRESS)) {
             eprintln!("WARNING: {host}: {warning}");
         }
         Ok(())

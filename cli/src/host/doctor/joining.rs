@@ -19,6 +19,8 @@ use super::{Case, Finding};
 
 const MANAGER: &str = "manager";
 
+const CLUSTER_PORT: &str = "cluster port from outside";
+
 /// Time for a connect: a lost packet is sent again after a second.
 const CONNECT: Duration = Duration::from_secs(3);
 
@@ -216,12 +218,7 @@ impl Listening {
         // If the port is in use, the likely reason is a swarmlet daemon, which answers as well.
         let port = own.port();
         let listener = TcpListener::bind(stored.listen).await.ok();
-        listening.add(
-            "cluster port from outside",
-            port.to_string(),
-            port,
-            listener,
-        );
+        listening.add(CLUSTER_PORT, port.to_string(), port, listener);
         listening
     }
 
@@ -281,7 +278,7 @@ fn from_outside(
             answer.tried
         );
         // Only managers receive calls on the cluster port.
-        let needed = port.subject != "cluster port from outside" || answer.role == "manager";
+        let needed = port.subject != CLUSTER_PORT || answer.role == "manager";
         findings.push(if needed {
             Finding::problem(port.subject, found, remedy)
         } else {

@@ -14,7 +14,8 @@
 use std::time::Duration;
 
 use super::{Failing, Heard, MAX_FAILING, Observation, ProbedPort};
-use crate::liveness::{HAS_LEFT, LEFT, absent_since, is_overdue};
+use crate::liveness::{LEFT, absent_since, is_overdue};
+use crate::model::released_texts::HAS_LEFT;
 use crate::model::{Closed, Node, NodeState, ProblemKind, Task, Timestamp};
 use crate::rejoin::is_same_machine;
 use crate::scheduler::{has_awaited_writer, possible_writers};

@@ -38,7 +38,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::command::Command;
-use crate::model::{ClusterSpec, HostPhase, HostScaling, Node, NodeId, ScaleHosts, Timestamp};
+use crate::model::{
+    ClusterSpec, HostPhase, HostScaling, Node, NodeId, ScaleHosts, Timestamp, released_texts,
+};
 use crate::state::State;
 use HostPhase::{Growing, Refused, Shrinking, Steady, Stuck};
 pub use demand::warning;
@@ -268,14 +270,16 @@ fn grow(
     let booting = group.booting(state, now);
     let wanted = group.desired + demand.hosts.saturating_sub(booting);
     let capacity = wanted.min(group.max).max(group.desired);
+    let not_joined = released_texts::late_hosts(name);
     let late = format!(
-        "new hosts of group {name} have not joined within {} minutes: run `aws autoscaling describe-scaling-activities \
+        "{not_joined} within {} minutes: run `aws autoscaling describe-scaling-activities \
          --auto-scaling-group-name {name}`, and read /var/log/cloud-init-output.log on them",
         PATIENCE.as_secs() / 60
     );
     let last = status(state).filter(|last| last.capacity == capacity);
-    let is_late = last.is_some_and(|it| {
-        it.reason == late || (it.phase == Growing && now.since(it.since) >= PATIENCE)
+    let is_late = last.is_some_and(|last| {
+        last.reason.starts_with(&not_joined)
+            || (last.phase == Growing && now.since(last.since) >= PATIENCE)
     });
     let obstacle = match refusal.filter(|_| capacity > group.desired) {
         _ if demand.hosts == 0 && booting == 0 => format!(

@@ -18,6 +18,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::command::Command;
+use crate::model::released_texts::HAS_LEFT;
 use crate::model::{ClusterSpec, Node, NodeId, NodeState, Timestamp};
 use crate::state::State;
 
@@ -121,9 +122,6 @@ pub fn judge(
     }
     commands
 }
-
-/// The status message of a node that is down because its user has run `leave`.
-pub(crate) const HAS_LEFT: &str = "the node has left the swarm";
 
 /// When an unknown node may go down only because time passes. When a ready node becomes unknown depends on
 /// heartbeats, which are not in the state; the shell has a timer for that.

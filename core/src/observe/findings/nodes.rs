@@ -4,14 +4,15 @@ use std::time::Duration;
 
 use super::FindingLevel::{Problem, Warning};
 use super::{CERTIFICATE, DISK, Finding, NODE, NODE_PROBLEM, WHOLE_CLUSTER};
+use crate::diagnosis;
 use crate::disk_space::FullDisks;
+use crate::model::released_texts::HAS_LEFT;
 use crate::model::{
     self, Availability, Impairment, Node, NodeState, Place, ProblemKind, Role, RuntimeKind,
     Timestamp,
 };
 use crate::scheduler::{fencing_advice, is_replaced_writer, possible_writers};
 use crate::state::State;
-use crate::{diagnosis, liveness};
 
 /// An engine or a daemon restarts in less time.
 const GRACE: Duration = Duration::from_secs(60);
@@ -100,7 +101,7 @@ pub(super) fn absent(node: &Node) -> Option<Finding> {
     let status = Some(&node.status).filter(|it| it.state != NodeState::Ready)?;
     let is_planned = node.spec.availability == Availability::Drain
         || node.noticed().is_some()
-        || status.message == liveness::HAS_LEFT;
+        || status.message == HAS_LEFT;
     let from = (status.state == NodeState::Down && !is_planned).then_some(status.since);
     let (id, host) = (&node.id, &node.description.hostname);
     let removal = match node.spec.role {

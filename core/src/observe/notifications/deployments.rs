@@ -5,6 +5,7 @@ use std::time::Duration;
 use super::{DEPLOYMENT, report};
 use crate::events::{Event, Kind};
 use crate::findings::Finding;
+use crate::model::released_texts::MANUAL_ROLLBACK;
 use crate::model::{Deployment, Timestamp};
 use crate::selftest;
 use crate::state::State;
@@ -53,7 +54,7 @@ fn update(state: &State, event: &Event) -> Option<Finding> {
     let (_, reached) = details.find(|(name, _)| name == "updatestate.new")?;
     let has_failed = match reached.as_str() {
         "paused" | "rollback_paused" => true,
-        "rollback_started" => !event.reason.starts_with("manually"),
+        "rollback_started" => !event.reason.starts_with(MANUAL_ROLLBACK),
         _ => false,
     };
     let covers = |it: &Deployment| {

@@ -43,6 +43,7 @@ use self::guard::Guard;
 use super::slot::{self, Slot};
 use super::{fallback, kept_ports, member_stops, ports};
 use crate::command::Command;
+use crate::model::released_texts::ROLLED_BACK_DUE_TO;
 use crate::model::{
     Bounds, FailureAction, Node, NodeState, Service, Task, TaskState, Timestamp, UpdateConfig,
     UpdateOrder, UpdateState, UpdateStatus, Version,
@@ -477,7 +478,7 @@ impl Update<'_> {
             return Some(match status.state {
                 UpdateState::RollbackStarted => {
                     // Unless a failed task tells the cause, only this message does. It ends with the warning.
-                    let cause = status.message.strip_prefix("update rolled back due to ");
+                    let cause = status.message.strip_prefix(ROLLED_BACK_DUE_TO);
                     let message = match cause.filter(|_| status.failed_task.is_none()) {
                         Some(cause) => {
                             format!("rollback completed; the update had failed due to {cause}")

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use crate::model::released_texts::NO_SUITABLE_NODE;
 use crate::model::{Node, Platform, RuntimeKind, Task, TaskSpec};
 use crate::rules::constraint;
 use crate::rules::placement::{self, Obstacle};
@@ -98,7 +99,7 @@ impl Refusals {
 
 impl fmt::Display for Refusals {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("no suitable node")?;
+        f.write_str(NO_SUITABLE_NODE)?;
         // The most frequent reason comes first, because it is the most useful one.
         let mut reasons: Vec<(&Refusal, &usize)> = self.0.iter().collect();
         reasons.sort_by_key(|&(refusal, &count)| (std::cmp::Reverse(count), *refusal));

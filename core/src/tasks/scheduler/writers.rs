@@ -17,7 +17,7 @@
 
 use super::wait;
 use crate::decision::{Decision, Effect};
-use crate::liveness::HAS_LEFT;
+use crate::model::released_texts::HAS_LEFT;
 use crate::model::{Node, NodeState, Service, Task, TaskState};
 use crate::rules::sole_writer;
 use crate::state::State;

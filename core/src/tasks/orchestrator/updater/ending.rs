@@ -2,6 +2,7 @@
 
 use crate::apply::update::rollback_spec;
 use crate::command::Command;
+use crate::model::released_texts::ROLLED_BACK_DUE_TO;
 use crate::model::{FailureAction, Service, UpdateState};
 use crate::state::State;
 
@@ -19,7 +20,7 @@ pub(crate) fn fail(state: &State, service: &Service, cause: &str) -> Command {
                 return Command::RollbackService {
                     id: service.id.clone(),
                     expected: service.version,
-                    message: format!("update rolled back due to {cause}"),
+                    message: format!("{ROLLED_BACK_DUE_TO}{cause}"),
                 };
             }
             Err(refusal) => {
