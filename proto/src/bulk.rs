@@ -7,7 +7,7 @@
 //! - **A body is verified.** It ends with its length and checksum. A [`Reader`] reports the end only if both match, so a
 //!   body that was cut off never looks complete. TLS protects each connection; the checksum also covers a manager that
 //!   [relays](Inlet::relay) the body between two nodes.
-//! - **A failure has a text.** It reaches the other side in the place of the next frame.
+//! - **A failure has a text**, and may have a [kind](error_kind). It reaches the other side in the place of the next frame.
 //!
 //! Archives are written and read by blocking code, so [`Writer`] and [`Reader`] block: use them in `spawn_blocking`. Such
 //! a task cannot be cancelled, but it gets an error once the [guard](Link::guard) of its link is dropped.
@@ -25,8 +25,8 @@ use tokio_stream::{Stream, StreamExt};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tonic::Status;
 
-use crate::v1;
 use crate::v1::bulk_frame::Kind;
+use crate::{error_kind, v1};
 
 /// The size of a frame of data. Each one costs a switch between threads, which is negligible at this size.
 const FRAME_BYTES: usize = 256 << 10;
@@ -162,13 +162,25 @@ impl Outlet {
     /// Sends a message only if that needs no waiting.
     pub fn offer(&self, message: &impl Message) {
         let kind = Some(Kind::Message(message.encode_to_vec().into()));
-        let _full = self.frames.try_send(v1::BulkFrame { kind });
+        let _full = self.frames.try_send(v1::BulkFrame {
+            kind,
+            failure_kind: None,
+        });
     }
 
     /// Tells the other side why this one gives up.
     pub async fn fail(&self, text: String) {
         // If the connection is lost, the other side has an error already.
         let _lost = self.frame(Kind::Failure(text)).await;
+    }
+
+    /// Like [`fail`](Self::fail), and passes on the [kind](error_kind::of_io) of the error.
+    pub async fn fail_with(&self, error: &io::Error) {
+        let frame = v1::BulkFrame {
+            kind: Some(Kind::Failure(error.to_string())),
+            failure_kind: error_kind::of_io(error).map(error_kind::encode),
+        };
+        let _lost = self.send_frame(frame).await;
     }
 
     /// Resolves when the connection is lost.
@@ -196,7 +208,15 @@ impl Outlet {
     }
 
     async fn frame(&self, kind: Kind) -> io::Result<()> {
-        let sent = self.frames.send(v1::BulkFrame { kind: Some(kind) });
+        let frame = v1::BulkFrame {
+            kind: Some(kind),
+            failure_kind: None,
+        };
+        self.send_frame(frame).await
+    }
+
+    async fn send_frame(&self, frame: v1::BulkFrame) -> io::Result<()> {
+        let sent = self.frames.send(frame);
         match self.closed.run_until_cancelled(sent).await {
             Some(Ok(())) => Ok(()),
             Some(Err(_)) | None => Err(broken()),
@@ -296,7 +316,9 @@ impl Inlet {
     async fn frame(&mut self) -> io::Result<Kind> {
         match self.closed.run_until_cancelled(self.frames.next()).await {
             Some(Some(Ok(frame))) => match frame.kind {
-                Some(Kind::Failure(text)) => Err(io::Error::other(text)),
+                Some(Kind::Failure(text)) => {
+                    Err(error_kind::received(text, frame.failure_kind.as_ref()))
+                }
                 Some(kind) => Ok(kind),
                 None => Err(invalid("a frame of a newer version of swarmlet arrived")),
             },

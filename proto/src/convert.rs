@@ -44,6 +44,10 @@ mod update;
 mod usage;
 mod volume;
 
+use swarmlet_core::model::ErrorKind;
+
+use crate::error_kind;
+
 pub use command::{decode_proposal, encode_proposal};
 pub use comparable::encode_comparable;
 pub use lenient::{LenientReader, ReadAssignments};
@@ -60,6 +64,14 @@ pub enum Malformed {
         /// The path of the field within the converted message: `spec.ports[1].target`.
         field: String,
         /// The problem. It includes the value, unless that may be a secret.
+        reason: String,
+    },
+    /// A field has a value that only a newer program knows.
+    #[error("malformed {field}: {reason}")]
+    UnknownValue {
+        /// The path of the field within the converted message.
+        field: String,
+        /// The problem, with the value.
         reason: String,
     },
     /// The command is of a kind that this program does not know, because a newer manager wrote it. Skipping the
@@ -85,6 +97,10 @@ pub enum Malformed {
 
 impl From<Malformed> for tonic::Status {
     fn from(error: Malformed) -> Self {
-        Self::invalid_argument(error.to_string())
+        let status = Self::invalid_argument(error.to_string());
+        match error {
+            Malformed::UnknownValue { .. } => error_kind::attach(status, &ErrorKind::UnknownValue),
+            _ => status,
+        }
     }
 }

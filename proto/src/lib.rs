@@ -11,6 +11,7 @@
 //! - [`bulk`] carries large amounts of data over such a channel.
 //! - [`blobs`] has the format of the layers of stored images, and the client that pushes them.
 //! - [`bridge`] has what agents and relays must agree on about networks of containers.
+//! - [`error_kind`] carries the kind of an error next to its message.
 //! - [`expelled`] tells a node that it no longer belongs to the cluster.
 //! - [`beat`] lets the periodic work of agent and manager share its wake-ups.
 //! - [`durable`] replaces files atomically, for this crate and for those that store more on a node.
@@ -26,6 +27,7 @@ pub mod bulk;
 pub mod clock;
 pub mod convert;
 pub mod durable;
+pub mod error_kind;
 pub mod expelled;
 #[doc(hidden)]
 pub mod fixtures;

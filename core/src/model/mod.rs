@@ -21,6 +21,7 @@ mod dependency;
 mod deployment;
 mod engine;
 mod engine_network;
+mod error_kind;
 mod failed_requests;
 mod file;
 mod file_template;
@@ -109,6 +110,7 @@ pub use engine::{
 };
 pub(crate) use engine::{capability, security_option};
 pub use engine_network::EngineNetwork;
+pub use error_kind::ErrorKind;
 pub use failed_requests::{
     AvoidedTask, FailedRequests, OutlierReason, RequestOutage, RequestTotals, SuspectTasks,
     WaitTotals,

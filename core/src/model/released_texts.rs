@@ -2,6 +2,11 @@
 //!
 //! Some are stored in the state, which outlives an upgrade. Others reach programs of other releases in a field that has
 //! only text. The code that writes such a text takes it from here as well.
+//!
+//! Errors have an [`ErrorKind`] instead. Up to version 0.4.0 they had none, so this module also recognises the messages
+//! of those releases. They in turn read today's messages: rewording one costs them its special treatment.
+
+use super::ErrorKind;
 
 /// The status message of a node that is down because its user has run `leave`.
 pub(crate) const HAS_LEFT: &str = "the node has left the swarm";
@@ -54,6 +59,66 @@ pub(crate) fn late_hosts(group: &str) -> String {
 #[must_use]
 pub fn route_option_notice(key: &str) -> String {
     format!("{key} needs a newer version of swarmlet on every node and client")
+}
+
+/// The kind of an error that a release up to 0.4.0 has sent.
+#[must_use]
+pub fn error_kind(message: &str) -> Option<ErrorKind> {
+    // These come first, because their values may contain any other text.
+    let with_values = not_found(message)
+        .or_else(|| file_in_use(message))
+        .or_else(|| failed_objects(message));
+    if with_values.is_some() {
+        with_values
+    } else if message.ends_with("is not available on this port")
+        || message == "the first message must start a command"
+    {
+        Some(ErrorKind::UnknownCall)
+    } else if message.contains("needs a newer version")
+        || message.contains("policy: unknown value")
+        || message.ends_with("the kind of its target")
+    {
+        Some(ErrorKind::UnknownValue)
+    } else if message.starts_with("The swarm does not have a leader") {
+        Some(ErrorKind::NoLeader)
+    } else if message.starts_with("the disk of this manager") {
+        Some(ErrorKind::DiskFull)
+    } else if message.contains("cannot listen on") && message.contains("--listen-addr") {
+        Some(ErrorKind::ClusterPortUnavailable)
+    } else {
+        None
+    }
+}
+
+/// Whether `doctor` of a release up to 0.4.0 has found no engine that answers.
+#[must_use]
+pub fn is_engine_unavailable(subject: &str, found: &str) -> bool {
+    subject == "engine" && found.contains("is unavailable")
+}
+
+fn not_found(message: &str) -> Option<ErrorKind> {
+    let (object, name) = message.strip_prefix("no such ")?.split_once(": ")?;
+    Some(ErrorKind::NotFound {
+        object: object.to_owned(),
+        name: name.to_owned(),
+    })
+}
+
+fn file_in_use(message: &str) -> Option<ErrorKind> {
+    let (object, rest) = message.split_once(':')?.0.split_once(' ')?;
+    let (name, service) = rest.split_once(" is in use by service ")?;
+    matches!(object, "secret" | "config").then(|| ErrorKind::FileInUse {
+        object: object.to_owned(),
+        name: name.to_owned(),
+        service: service.to_owned(),
+    })
+}
+
+fn failed_objects(message: &str) -> Option<ErrorKind> {
+    let report = message
+        .strip_prefix("the load command ended with code 65: ")?
+        .to_owned();
+    Some(ErrorKind::SecondaryObjectsFailed { report })
 }
 
 #[cfg(test)]

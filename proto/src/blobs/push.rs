@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use swarmlet_core::model::{Digest, ImageContent, StackBuild};
+use swarmlet_core::model::{Digest, ErrorKind, ImageContent, StackBuild};
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep, timeout};
 use tonic::transport::Channel;
@@ -211,7 +211,7 @@ where
 /// Whether the daemon, or the leader to which it forwards, is older than the call.
 fn is_unknown_call(status: &Status) -> bool {
     status.code() == Code::Unimplemented
-        || status.message().ends_with("is not available on this port")
+        || crate::error_kind::of(status) == Some(ErrorKind::UnknownCall)
 }
 
 struct Push {

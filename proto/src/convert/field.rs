@@ -30,6 +30,10 @@ pub(super) fn within(outer: &str, error: Malformed) -> Malformed {
             field: format!("{outer}.{field}"),
             reason,
         },
+        Malformed::UnknownValue { field, reason } => Malformed::UnknownValue {
+            field: format!("{outer}.{field}"),
+            reason,
+        },
         other => other,
     }
 }
@@ -76,7 +80,10 @@ where
     let known = W::try_from(value).ok().and_then(M::from_wire);
     known.ok_or_else(|| match value {
         0 => malformed(field, "missing"),
-        _ => malformed(field, format_args!("unknown value {value}")),
+        _ => Malformed::UnknownValue {
+            field: field.to_owned(),
+            reason: format!("unknown value {value}"),
+        },
     })
 }
 

@@ -265,7 +265,11 @@ impl LenientReader {
                 Err(error) => error,
             };
             self.log(&within("description", error.clone()));
-            let (Malformed::Field { field, .. }, Some(known)) = (&error, &known) else {
+            let (
+                Malformed::Field { field, .. } | Malformed::UnknownValue { field, .. },
+                Some(known),
+            ) = (&error, &known)
+            else {
                 return None;
             };
             match field.split(['.', '[']).next().unwrap_or_default() {

@@ -23,7 +23,7 @@ nested!(PortTls, PortRoute);
 
 /// A program drops the fields that it does not know, and would serve or store a route without its guard. Each option
 /// therefore adds a notice to `trust_proxy`. A program that knows the option removes it. Any other one refuses the route,
-/// and quotes the notice as an invalid network.
+/// and quotes the notice.
 pub(super) fn remove_known_notices(route: &mut v1::PortRoute) {
     for row in route.options.keys().filter_map(|it| RouteOption::named(it)) {
         let notice = route_option_notice(row.key);
@@ -51,6 +51,11 @@ impl TryFrom<v1::PortRoute> for PortRoute {
 
     fn try_from(mut message: v1::PortRoute) -> Result<Self, Malformed> {
         remove_known_notices(&mut message);
+        let mut notices = message.options.keys().map(|key| route_option_notice(key));
+        if let Some(reason) = notices.find(|notice| message.trust_proxy.contains(notice)) {
+            let field = "options".to_owned();
+            return Err(Malformed::UnknownValue { field, reason });
+        }
         Ok(Self {
             hosts: message.hosts,
             path: message.path,

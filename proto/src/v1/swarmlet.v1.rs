@@ -7092,6 +7092,9 @@ impl VolumeListener {
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 #[prost(skip_debug)]
 pub struct BulkFrame {
+    /// Accompanies some failures.
+    #[prost(message, optional, tag = "681")]
+    pub failure_kind: ::core::option::Option<ErrorKind>,
     #[prost(oneof = "bulk_frame::Kind", tags = "1, 2, 3, 4")]
     pub kind: ::core::option::Option<bulk_frame::Kind>,
 }
@@ -7111,6 +7114,15 @@ pub mod bulk_frame {
         #[prost(string, tag = "4")]
         Failure(::prost::alloc::string::String),
     }
+}
+/// What a program may know about an error, whatever its text says. A status has it in its metadata. The names and their
+/// values are in proto/src/error_kind.rs.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ErrorKind {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(string, repeated, tag = "2")]
+    pub values: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// Describes the body that ends here. A manager that passes a body on leaves this unchanged.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
