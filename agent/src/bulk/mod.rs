@@ -106,7 +106,7 @@ impl Carrier {
                 // After a body, the manager may not wait for the reply.
                 Ok(reply) => drop(link.output.send_encoded(reply).await),
                 Err(error) => {
-                    link.output.fail(error.to_string()).await;
+                    link.output.fail_with(&error).await;
                     link.input.drain().await;
                     return Err(error);
                 }

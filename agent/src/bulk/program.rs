@@ -17,8 +17,9 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use futures_util::{StreamExt, stream};
-use swarmlet_core::model::TaskId;
+use swarmlet_core::model::{ErrorKind, TaskId};
 use swarmlet_proto::bulk::{Body, Outlet};
+use swarmlet_proto::error_kind;
 use swarmlet_proto::v1::{VolumeProgram, VolumeReply};
 use tokio::fs::File;
 use tokio::io::{AsyncWriteExt, BufReader};
@@ -34,6 +35,9 @@ const TAIL_BYTES: usize = 600;
 
 /// The limit for the error output of a load. A named pair lists there the objects that have failed.
 const LOAD_TAIL_BYTES: usize = 4500;
+
+/// The exit code of a named pair that has loaded all rows, but not all secondary objects.
+const SECONDARY_OBJECTS_FAILED: i32 = 65;
 
 /// The longest wait for the first line of the shell, which needs milliseconds.
 const START_LIMIT: Duration = Duration::from_secs(60);
@@ -227,7 +231,8 @@ impl Running {
 
     async fn check(&mut self) -> io::Result<()> {
         let code = self.execution.process.exit_code().await;
-        let end = match code.map_err(io::Error::other)? {
+        let code = code.map_err(io::Error::other)?;
+        let end = match code {
             Some(0) => return Ok(()),
             Some(141) => {
                 "ended with code 141 (a part of a pipe did not read all its input)".to_owned()
@@ -235,7 +240,13 @@ impl Running {
             Some(code) => format!("ended with code {code}"),
             None => "closed its output, but did not exit".to_owned(),
         };
-        Err(self.said.error(&end))
+        let (error, report) = (self.said.error(&end), self.said.last_lines());
+        if code == Some(SECONDARY_OBJECTS_FAILED) && self.said.name == "load" && !report.is_empty()
+        {
+            let kind = ErrorKind::SecondaryObjectsFailed { report };
+            return Err(error_kind::io_error(error.to_string(), kind));
+        }
+        Err(error)
     }
 
     fn reply(&self, program: &VolumeProgram, bytes: u64) -> VolumeReply {
@@ -277,12 +288,16 @@ impl Said {
         tail.drain(..tail.len().saturating_sub(limit));
     }
 
-    fn error(&self, what: &str) -> io::Error {
-        let said = one_line(if self.errors.is_empty() {
+    fn last_lines(&self) -> String {
+        one_line(if self.errors.is_empty() {
             &self.output
         } else {
             &self.errors
-        });
+        })
+    }
+
+    fn error(&self, what: &str) -> io::Error {
+        let said = self.last_lines();
         let colon = if said.is_empty() { "" } else { ": " };
         io::Error::other(format!("the {} command {what}{colon}{said}", self.name))
     }

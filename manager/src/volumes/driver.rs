@@ -218,12 +218,20 @@ impl Driven {
             result = work => result,
             Err(error) = self.reached(Phase::Failed) => Err(error),
         };
-        let reason = match result {
+        let error = match result {
             Ok(done) => return Ok(done),
-            Err(error) => error.to_string(),
+            Err(error) => error,
         };
+        let reason = error.to_string();
         self.volumes.abort(&self.operation, &reason).await;
-        Err(failed(self.with_stranded(reason)))
+        let reason = self.with_stranded(reason);
+        Err(match error {
+            VolumeError::SecondaryObjects { report, .. } => VolumeError::SecondaryObjects {
+                reason,
+                report: self.with_stranded(report),
+            },
+            _ => failed(reason),
+        })
     }
 
     /// Adds to the text about the end of the operation that its tasks cannot start again, if that is so.

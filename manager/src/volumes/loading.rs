@@ -42,9 +42,6 @@ const STARTS_WITHIN: Duration = Duration::from_secs(60);
 /// Enough for the hashes of 10,000 accounts.
 const MAX_PASSWORDS_BYTES: u64 = 4 << 20;
 
-/// How a node reports that a named pair has loaded all rows, but not all secondary objects.
-const ONLY_SECONDARY: &str = "the load command ended with code 65: ";
-
 const POLL: Duration = Duration::from_millis(250);
 
 /// All that is needed to load one dump.
@@ -163,8 +160,11 @@ pub(super) fn pair_variables(service: &str, request: &VolumeRestore) -> String {
 }
 
 /// The report of a named pair that has failed only for secondary objects.
-pub(super) fn failed_objects(error: &str) -> Option<&str> {
-    Some(error.split_once(ONLY_SECONDARY)?.1)
+pub(super) fn failed_objects(error: &VolumeError) -> Option<&str> {
+    match error {
+        VolumeError::SecondaryObjects { report, .. } => Some(report),
+        _ => None,
+    }
 }
 
 impl Volumes {
@@ -299,7 +299,6 @@ impl Volumes {
         loading: &Loading,
         operation: &Operation,
     ) -> VolumeError {
-        let error = error.to_string();
         if let Some(objects) = failed_objects(&error).filter(|_| Dump::is_pair(&loading.command)) {
             return failed(format_args!(
                 "{objects}. The volume is unchanged: to load the rows without these objects, run {}",

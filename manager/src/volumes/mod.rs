@@ -79,6 +79,14 @@ pub enum VolumeError {
     /// Nothing has changed, because the path to restore has hard links to files below this path.
     #[error("the path has hard links")]
     Linked(Vec<u8>),
+    /// A load command says that it has loaded all rows, but not all secondary objects.
+    #[error("{reason}")]
+    SecondaryObjects {
+        /// The whole text.
+        reason: String,
+        /// The part of it that lists the objects.
+        report: String,
+    },
     /// Any other reason.
     #[error("{0}")]
     Failed(String),

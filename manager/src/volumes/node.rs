@@ -2,10 +2,11 @@
 
 use std::io;
 
-use swarmlet_core::model::{NodeId, Operation, Task};
+use swarmlet_core::model::{ErrorKind, NodeId, Operation, Task};
 use swarmlet_core::operations::hostname;
 use swarmlet_core::state::State;
 use swarmlet_proto::bulk::{self, Link};
+use swarmlet_proto::error_kind;
 use swarmlet_proto::v1;
 use swarmlet_proto::v1::volume_request::Kind;
 use tokio_util::sync::DropGuard;
@@ -80,9 +81,15 @@ pub(super) fn has_room(disk: &v1::VolumeReply, bytes: u64) -> bool {
 
 /// Names the node in an error of its link.
 pub(super) fn blame(hostname: &str, error: &io::Error) -> VolumeError {
-    match bulk::is_broken(error) {
-        true => failed(format_args!("the connection to {hostname} broke")),
-        false => failed(format_args!("on {hostname}: {error}")),
+    if bulk::is_broken(error) {
+        return failed(format_args!("the connection to {hostname} broke"));
+    }
+    let reason = format!("on {hostname}: {error}");
+    match error_kind::of_io(error).cloned() {
+        Some(ErrorKind::SecondaryObjectsFailed { report }) => {
+            VolumeError::SecondaryObjects { reason, report }
+        }
+        _ => failed(reason),
     }
 }
 
@@ -120,5 +127,38 @@ pub(super) fn program(task: &Task, volume: &str, command: &str) -> v1::VolumePro
         task_id: user.as_ref().unwrap_or(task).id.to_string(),
         command: command.to_owned(),
         stall_ms: 0,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::volumes::loading::failed_objects;
+
+    #[tokio::test]
+    async fn failed_objects_arrive_by_their_kind_or_in_the_words_of_version_0_4() {
+        let kind = ErrorKind::SecondaryObjectsFailed {
+            report: "view a".to_owned(),
+        };
+        for (sent, expected) in [
+            (
+                error_kind::io_error("other words".to_owned(), kind),
+                Some("view a"),
+            ),
+            (
+                io::Error::other("the load command ended with code 65: view a"),
+                Some("view a"),
+            ),
+            (
+                io::Error::other("the load command ended with code 1: view a"),
+                None,
+            ),
+        ] {
+            let (node, mut manager) = Link::pair();
+            node.output.fail_with(&sent).await;
+            let error = blame("host1", &manager.input.part().await.unwrap_err());
+            assert_eq!(failed_objects(&error), expected);
+            assert_eq!(error.to_string(), format!("on host1: {sent}"));
+        }
     }
 }

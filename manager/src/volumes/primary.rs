@@ -241,7 +241,7 @@ impl Volumes {
     }
 
     fn explain_load(&self, request: &VolumeRestore, error: &VolumeError) -> VolumeError {
-        let (state, error) = (self.raft.state(), error.to_string());
+        let state = self.raft.state();
         let members = MemberVolumes::of(&state, &request.name);
         let Some((problem, advice)) = members
             .and_then(incomplete_data)
@@ -249,7 +249,7 @@ impl Volumes {
         else {
             return failed(error);
         };
-        match failed_objects(&error).filter(|_| request.load.is_none()) {
+        match failed_objects(error).filter(|_| request.load.is_none()) {
             Some(objects) => failed(format_args!(
                 "{objects}; {problem}: {advice}; to load the rows without these objects, run {}",
                 loader::retry_command(OperationKind::Load, &request.name, "--skip-failed")

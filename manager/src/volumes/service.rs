@@ -112,7 +112,7 @@ impl Volumes {
                 Err(VolumeError::Unconfirmed(question)) => Kind::Question(question),
                 Err(VolumeError::Undecided(sets)) => Kind::Choices(v1::VolumeChoices { sets }),
                 Err(VolumeError::Linked(path)) => Kind::Linked(path),
-                Err(VolumeError::Failed(reason)) => {
+                Err(VolumeError::Failed(reason) | VolumeError::SecondaryObjects { reason, .. }) => {
                     tracing::warn!(reason, "an operation on a volume has failed");
                     return client.fail(reason).await;
                 }

@@ -244,3 +244,16 @@ async fn slow_an_aborted_load_ends_with_all_its_processes() {
     );
     check_ended(&file).await;
 }
+
+#[tokio::test]
+async fn only_exit_code_65_reports_secondary_objects() {
+    let failed = ErrorKind::SecondaryObjectsFailed {
+        report: "view a".to_owned(),
+    };
+    for (code, expected) in [(65, Some(&failed)), (64, None)] {
+        let load = program(&format!("echo view a >&2; exit {code}"), 0);
+        let dump = File::from_std(tempfile::tempfile().unwrap());
+        let reply = load_with(&local, &load, dump, std::future::pending()).await;
+        assert_eq!(error_kind::of_io(&reply.unwrap_err()), expected);
+    }
+}
