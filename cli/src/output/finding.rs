@@ -51,6 +51,9 @@ pub(crate) struct Finding {
     /// Whether clients of a service get no useful answer now. It does not change the exit code.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) outage: bool,
+    /// Whether no engine answers on the host. `up --docker` then installs or starts one.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) engine_unavailable: bool,
 }
 
 impl Finding {
@@ -106,6 +109,7 @@ impl Finding {
             host: None,
             elsewhere: false,
             outage: false,
+            engine_unavailable: false,
             level,
             subject: subject.to_owned(),
             found: found.into(),

@@ -1,5 +1,7 @@
 //! Looks at a host before anything changes: its facts, and the findings of `swarmlet doctor`.
 
+use swarmlet_core::model::released_texts::is_engine_unavailable;
+
 use super::facts::Facts;
 use super::program::{Delivery, Program, delivery};
 use crate::output::finding::{Finding, Level};
@@ -21,9 +23,6 @@ pub(super) enum MissingEngine {
     Refuse,
     Install,
 }
-
-/// The subject of the findings of `doctor` about the engine.
-const ENGINE: &str = "engine: ";
 
 /// Looks at a host. A host that needs a program gets it as a temporary file, which can already run `doctor`.
 ///
@@ -58,7 +57,7 @@ pub(super) async fn inspect<'a>(
         let task = format!("doctor{}", flag("advertise-addr", advertise));
         let answer = session.run(&task).await.map_err(one)?;
         let mut problems = problems(&answer.text);
-        needs_engine = settle_engine(&mut problems, &facts, missing);
+        needs_engine = settle_engine(&mut problems, &answer.text, &facts, missing);
         if !problems.is_empty() {
             return Err(problems);
         }
@@ -78,10 +77,17 @@ pub(super) fn flag(name: &str, value: Option<impl std::fmt::Display>) -> String 
 }
 
 /// Removes the problem of a missing engine if `up` solves it, and returns whether it does.
-fn settle_engine(problems: &mut Vec<Failure>, facts: &Facts, missing: MissingEngine) -> bool {
-    let is_absent =
-        |one: &Failure| one.reason.starts_with(ENGINE) && one.reason.contains("is unavailable");
-    let Some(position) = problems.iter().position(is_absent) else {
+fn settle_engine(
+    problems: &mut Vec<Failure>,
+    doctor_output: &str,
+    facts: &Facts,
+    missing: MissingEngine,
+) -> bool {
+    let absent = Finding::read_all(doctor_output)
+        .into_iter()
+        .find(|one| one.engine_unavailable || is_engine_unavailable(&one.subject, &one.found))
+        .map(failure_of);
+    let Some(position) = problems.iter().position(|one| Some(one) == absent.as_ref()) else {
         return false;
     };
     let system = facts.distribution.as_str();
@@ -131,9 +137,14 @@ pub(super) fn problems(output: &str) -> Vec<Failure> {
     let problems = findings
         .into_iter()
         .filter(|one| one.level == Level::Problem);
-    problems
-        .map(|one| Failure::new(format!("{}: {}", one.subject, one.found), one.remedy))
-        .collect()
+    problems.map(failure_of).collect()
+}
+
+fn failure_of(finding: Finding) -> Failure {
+    Failure::new(
+        format!("{}: {}", finding.subject, finding.found),
+        finding.remedy,
+    )
 }
 
 #[cfg(test)]
@@ -156,20 +167,25 @@ mod tests {
 
     #[test]
     fn a_missing_engine_is_installed_on_request_where_the_system_has_it() {
-        let check = |missing, distribution: &str, reason: &str, expected: Result<bool, &str>| {
+        let check = |missing, distribution: &str, fields: &str, expected: Result<bool, &str>| {
             let facts = Facts {
                 distribution: distribution.to_owned(),
-                has_dockerd: reason.contains("too old"),
+                has_dockerd: fields.contains("too old"),
                 ..Facts::default()
             };
-            let mut problems = vec![Failure::new(reason, "as doctor says")];
-            let needs = settle_engine(&mut problems, &facts, missing);
+            let output = format!(
+                r#"{{"Level":"problem","Subject":"engine","Remedy":"as doctor says",{fields}}}"#
+            );
+            let mut problems = problems(&output);
+            let needs = settle_engine(&mut problems, &output, &facts, missing);
             let found = problems
                 .first()
                 .map_or(Ok(needs), |one| Err(&one.remedy[..12]));
             assert_eq!(found, expected, "{distribution}");
         };
-        let absent = "engine: the container engine of a is unavailable: no socket";
+        let of_0_4 = r#""Found":"the container engine of a is unavailable: no socket""#;
+        check(MissingEngine::Install, "debian 13", of_0_4, Ok(true));
+        let absent = r#""Found":"other words","EngineUnavailable":true"#;
         check(MissingEngine::Install, "ubuntu 24.04", absent, Ok(true));
         check(MissingEngine::Install, "amzn 2023", absent, Ok(true));
         check(
@@ -185,7 +201,7 @@ mod tests {
             Err("pass --docke"),
         );
         check(MissingEngine::Refuse, "arch", absent, Err("as doctor sa"));
-        let old = "engine: Docker 19.03 is too old";
+        let old = r#""Found":"Docker 19.03 is too old""#;
         check(
             MissingEngine::Install,
             "debian 13",

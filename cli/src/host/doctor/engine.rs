@@ -129,7 +129,10 @@ fn judge(need: Need, version: Result<&str, &str>) -> Finding {
                      journalctl -u docker"
                 }
             };
-            Finding::problem(SUBJECT, reason, remedy(reason, otherwise))
+            Finding {
+                engine_unavailable: true,
+                ..Finding::problem(SUBJECT, reason, remedy(reason, otherwise))
+            }
         }
     }
 }
@@ -199,6 +202,7 @@ mod tests {
         ] {
             let found = judge(need, Err("away"));
             assert_eq!((found.level, &*found.found), (Level::Problem, "away"));
+            assert!(found.engine_unavailable);
             assert!(found.remedy.starts_with(remedy), "{found:?}");
         }
         let denied = judge(
