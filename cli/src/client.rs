@@ -2,18 +2,19 @@
 //! request, and turns each failure into one message for the user.
 
 use std::collections::BTreeMap;
-use std::io::ErrorKind;
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use swarmlet_core::model::{
-    ClusterSpec, Deployment, FileKind, Network, Node, NodeId, Operation, Service, StoredFile, Task,
-    Volume,
+    ClusterSpec, Deployment, ErrorKind, FileKind, Network, Node, NodeId, Operation, Service,
+    StoredFile, Task, Volume,
 };
 use swarmlet_proto::ANSWER_LIMIT_BYTES;
 use swarmlet_proto::convert::SharedSpecs;
+use swarmlet_proto::error_kind;
 use swarmlet_proto::rpc::{FULL_DISKS_KEY, STALE_KEY};
 use swarmlet_proto::v1;
 use swarmlet_proto::v1::backup_schedules_client::BackupSchedulesClient;
@@ -81,10 +82,7 @@ pub(crate) enum ClientError {
     Denied(PathBuf),
     /// The socket cannot be used for another reason.
     #[error("cannot connect to the swarmlet daemon at unix://{}: {error}", .path.display())]
-    Socket {
-        path: PathBuf,
-        error: std::io::Error,
-    },
+    Socket { path: PathBuf, error: io::Error },
     /// The daemon is running but does not answer.
     #[error("the daemon did not respond within {} seconds; the outcome is unknown", .0.as_secs())]
     Deadline(Duration),
@@ -100,6 +98,9 @@ pub(crate) enum ClientError {
     /// The cluster refused the request.
     #[error("{0}")]
     Refused(String),
+    /// The node cannot listen for other nodes.
+    #[error("{0}")]
+    ClusterPortUnavailable(String),
     /// The managers have no leader, or the manager is stopping.
     #[error("{0}")]
     Unavailable(String),
@@ -138,8 +139,10 @@ impl Client {
                 probe_deadline: REQUEST_DEADLINE,
             }),
             Err(error) => Err(match error.kind() {
-                ErrorKind::NotFound | ErrorKind::ConnectionRefused => ClientError::NoDaemon(path),
-                ErrorKind::PermissionDenied => ClientError::Denied(path),
+                io::ErrorKind::NotFound | io::ErrorKind::ConnectionRefused => {
+                    ClientError::NoDaemon(path)
+                }
+                io::ErrorKind::PermissionDenied => ClientError::Denied(path),
                 _ => ClientError::Socket { path, error },
             }),
         }
@@ -536,24 +539,16 @@ pub(crate) fn status_error(status: &Status) -> ClientError {
         "" => status.code().description().to_owned(),
         text => text.to_owned(),
     };
-    match status.code() {
-        Code::Unimplemented => ClientError::Unsupported(text),
-        // A leader refuses a forwarded request that it does not know in this way.
-        Code::PermissionDenied if text.ends_with("is not available on this port") => {
+    match (status.code(), error_kind::of(status)) {
+        (Code::Unimplemented, _) | (_, Some(ErrorKind::UnknownCall)) => {
             ClientError::Unsupported(text)
         }
-        Code::Unavailable => ClientError::Unavailable(text),
-        // Only an older leader cannot read a request of this program.
-        Code::InvalidArgument
-            if text.contains("needs a newer version")
-                || text.contains("policy: unknown value")
-                || text.ends_with("the kind of its target") =>
-        {
-            ClientError::Refused(format!(
-                "this change needs a newer version of swarmlet on every node ({text}): upgrade the older nodes; to \
-                 see their versions, run `swarmlet node ls`"
-            ))
-        }
+        (Code::Unavailable, _) => ClientError::Unavailable(text),
+        (_, Some(ErrorKind::ClusterPortUnavailable)) => ClientError::ClusterPortUnavailable(text),
+        (_, Some(ErrorKind::UnknownValue)) => ClientError::Refused(format!(
+            "this change needs a newer version of swarmlet on every node ({text}): upgrade the older nodes; to \
+             see their versions, run `swarmlet node ls`"
+        )),
         _ => ClientError::Refused(text),
     }
 }
@@ -572,28 +567,4 @@ pub(crate) fn missing(what: &str) -> ClientError {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn refusals_are_passed_on_as_they_are() {
-        let text = |status: Status| status_error(&status).to_string();
-        assert_eq!(
-            text(Status::not_found("no such service: x")),
-            "no such service: x"
-        );
-        assert_eq!(
-            text(Status::new(Code::Unavailable, "")),
-            Code::Unavailable.description()
-        );
-    }
-
-    #[tokio::test]
-    async fn a_missing_daemon_is_named_by_its_socket() {
-        let error = Client::connect(Path::new("/nowhere/s")).await.unwrap_err();
-        assert_eq!(
-            error.to_string(),
-            "Cannot connect to the swarmlet daemon at unix:///nowhere/s. Is the daemon running? (see `swarmlet doctor`)"
-        );
-    }
-}
+mod tests;

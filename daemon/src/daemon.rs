@@ -10,6 +10,8 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use swarmlet_core::model::ErrorKind;
+use swarmlet_proto::error_kind;
 use swarmlet_proto::v1;
 use tokio::sync::{Mutex, MutexGuard};
 use tokio_util::sync::CancellationToken;
@@ -19,6 +21,7 @@ use crate::admission::JoinOptions;
 use crate::balancer::Balancer;
 use crate::earlier_node::Search;
 use crate::layout::Layout;
+use crate::node::manager::ClusterPortUnavailable;
 use crate::node::{InitOptions, Node, SETTLE_JOINED};
 use crate::record::{Leaving, NodeRecord};
 use crate::settings::Settings;
@@ -222,5 +225,9 @@ impl Daemon {
 
 /// A refusal with its causes in one line.
 pub(crate) fn refused(error: &anyhow::Error) -> Status {
-    Status::failed_precondition(format!("{error:#}"))
+    let status = Status::failed_precondition(format!("{error:#}"));
+    if error.is::<ClusterPortUnavailable>() {
+        return error_kind::attach(status, &ErrorKind::ClusterPortUnavailable);
+    }
+    status
 }

@@ -12,8 +12,9 @@ use axum::response::Response;
 use tokio::time::timeout;
 use tonic::Status;
 
-use swarmlet_core::model::{ClusterId, Role, Timestamp};
+use swarmlet_core::model::{ClusterId, ErrorKind, Role, Timestamp};
 use swarmlet_core::state::State;
+use swarmlet_proto::error_kind;
 use swarmlet_proto::expelled;
 use swarmlet_proto::identity::PeerIdentity;
 use swarmlet_proto::rpc::{Callers, Rpc};
@@ -99,6 +100,9 @@ impl From<Refusal> for Status {
             // Another manager can answer.
             Refusal::Superseded(Superseded { incarnation, .. }) => {
                 expelled::superseded(Self::unavailable(text), incarnation)
+            }
+            Refusal::NoRule(_) => {
+                error_kind::attach(Self::permission_denied(text), &ErrorKind::UnknownCall)
             }
             _ => Self::permission_denied(text),
         }

@@ -32,7 +32,7 @@ use crate::access::Refusal;
 use crate::dialer::Dialer;
 use crate::raft::{Leadership, ProposeError, Raft};
 use crate::request;
-use crate::status::{NO_LEADER, NOT_LEADER_KEY};
+use crate::status::{NOT_LEADER_KEY, no_leader};
 
 /// Marks a forwarded request. Such a request is answered or refused, never forwarded again. The header is ignored
 /// unless a manager sent it.
@@ -182,7 +182,7 @@ impl Forwarder {
             return response;
         }
         if rpc.answerer != Answerer::LeaderIfAny {
-            return Status::unavailable(NO_LEADER).into_http();
+            return no_leader().into_http();
         }
         let mut request = Request::from_parts(parts, Body::from(body));
         request.extensions_mut().insert(MayBeStale);

@@ -14,6 +14,7 @@ use swarmlet_proto::v1::peer_server::Peer;
 use crate::leader::reports::Intake;
 use crate::node_report;
 use crate::raft::Raft;
+use crate::status::no_such;
 use crate::{clock, propose, roles, status};
 
 /// The service. `Report` and `ReadVersion` are sent to the leader, and any other manager refuses them. Changes of the
@@ -100,7 +101,5 @@ fn node_id(text: &str) -> Result<NodeId, Status> {
 }
 
 fn known<'a>(state: &'a State, id: &NodeId) -> Result<&'a swarmlet_core::model::Node, Status> {
-    state
-        .node(id)
-        .ok_or_else(|| Status::not_found(format!("no such node: {id}")))
+    state.node(id).ok_or_else(|| no_such("node", id.as_str()))
 }

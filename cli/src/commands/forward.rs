@@ -184,7 +184,7 @@ async fn open(client: &Client, request: &v1::ExecForward) -> Result<Remote> {
     input.send(message(Input::Forward(request.clone()))).await?;
     let messages = futures_util::stream::poll_fn(move |context| messages.poll_recv(context));
     let mut output = match call(client.exec().run(messages)).await {
-        Err(ClientError::Refused(text)) if text.starts_with("the first message") => {
+        Err(ClientError::Unsupported(_)) => {
             bail!(
                 "the manager runs a version of swarmlet that cannot forward ports: upgrade swarmlet on the manager"
             )

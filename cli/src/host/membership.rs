@@ -12,7 +12,7 @@ use swarmlet_proto::v1;
 use tokio::time::{Instant, sleep};
 
 use crate::args::host::{DaemonFlags, InitArgs, JoinArgs};
-use crate::client::{Client, call_within};
+use crate::client::{Client, ClientError, call_within};
 use crate::commands::role::warn_of_two;
 use crate::host::docker_swarm::DockerSwarm;
 use crate::host::start::{self, Started};
@@ -75,13 +75,14 @@ pub(crate) async fn init(args: InitArgs, socket: &Path) -> Result<()> {
 
 /// Replaces the error about a cluster port that Docker Swarm holds.
 fn blame_docker_swarm(error: anyhow::Error, flags: &DaemonFlags) -> anyhow::Error {
+    if !matches!(
+        error.downcast_ref(),
+        Some(ClientError::ClusterPortUnavailable(_))
+    ) {
+        return error;
+    }
     let advice = || {
-        let stored = flags
-            .clone()
-            .settings()
-            .ok()
-            .filter(|_| error.to_string().contains("cannot listen on"))?
-            .stored;
+        let stored = flags.clone().settings().ok()?.stored;
         let other =
             DockerSwarm::find(stored.docker_host.as_deref())?.replacement_of(stored.listen)?;
         let (port, other_port) = (stored.listen.port(), other.port());

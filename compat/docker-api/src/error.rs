@@ -4,7 +4,9 @@ use axum::response::{IntoResponse, Response};
 use hyper::StatusCode;
 use hyper::header::CONTENT_TYPE;
 use serde_json::json;
+use swarmlet_core::model::ErrorKind;
 use swarmlet_proto::convert::Malformed;
+use swarmlet_proto::error_kind;
 use tonic::{Code, Status};
 
 pub(crate) type Result<T = Response> = std::result::Result<T, ApiError>;
@@ -46,13 +48,7 @@ impl From<Status> for ApiError {
         let (code, text) = (error.code(), error.message());
         let status = match code {
             Code::Aborted => return Self::out_of_sequence(),
-            Code::NotFound => match text
-                .strip_prefix("no such ")
-                .and_then(|rest| rest.split_once(": "))
-            {
-                Some((kind, name)) => return Self::not_found(kind, name),
-                None => StatusCode::NOT_FOUND,
-            },
+            Code::NotFound => StatusCode::NOT_FOUND,
             Code::InvalidArgument | Code::FailedPrecondition | Code::OutOfRange => {
                 StatusCode::BAD_REQUEST
             }
@@ -62,23 +58,17 @@ impl From<Status> for ApiError {
             Code::Unavailable => StatusCode::SERVICE_UNAVAILABLE,
             _ => StatusCode::INTERNAL_SERVER_ERROR,
         };
-        let text = file_in_use(text).unwrap_or_else(|| text.to_owned());
+        let text = match error_kind::of(&error) {
+            Some(ErrorKind::NotFound { object, name }) => return Self::not_found(&object, &name),
+            Some(ErrorKind::FileInUse {
+                object,
+                name,
+                service,
+            }) => format!("{object} '{name}' is in use by the following service: {service}"),
+            _ => text.to_owned(),
+        };
         Self::new(status, format!("rpc error: code = {code:?} desc = {text}"))
     }
-}
-
-/// Docker's words for a secret or a config that cannot be removed.
-fn file_in_use(text: &str) -> Option<String> {
-    let (kind, rest) = text
-        .split_once(' ')
-        .filter(|(kind, _)| ["secret", "config"].contains(kind))?;
-    let (name, service) = rest
-        .split_once(':')?
-        .0
-        .split_once(" is in use by service ")?;
-    Some(format!(
-        "{kind} '{name}' is in use by the following service: {service}"
-    ))
 }
 
 impl From<Malformed> for ApiError {
@@ -98,5 +88,31 @@ impl IntoResponse for ApiError {
             format!("{}\n", json!({"message": self.message})),
         )
             .into_response()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn dockers_words_do_not_depend_on_those_of_the_manager() {
+        let in_use = "rpc error: code = FailedPrecondition desc = secret 'a' is in use by the following service: b";
+        for (released, expected) in [
+            (
+                Status::not_found("no such node: a"),
+                (404, "node a not found"),
+            ),
+            (
+                Status::failed_precondition("secret a is in use by service b: remove it"),
+                (400, in_use),
+            ),
+        ] {
+            let kind = error_kind::of(&released).unwrap();
+            let reworded = error_kind::attach(Status::new(released.code(), "other words"), &kind);
+            for error in [released, reworded].map(ApiError::from) {
+                assert_eq!((error.status.as_u16(), error.message.as_str()), expected);
+            }
+        }
     }
 }

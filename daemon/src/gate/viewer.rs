@@ -23,6 +23,7 @@ use prost::Message;
 use swarmlet_core::model::NAMESPACE_LABEL;
 use swarmlet_core::state::State;
 use swarmlet_core::viewer::{Names, older_manager};
+use swarmlet_proto::error_kind;
 use swarmlet_proto::rpc::{Answerer, Rpc, Socket};
 use swarmlet_proto::user::User;
 use swarmlet_proto::v1;
@@ -109,9 +110,13 @@ fn filter_status(headers: &mut HeaderMap, state: &State) {
         .filter(|it| !matches!(it.code(), Code::Ok | Code::NotFound))
     {
         headers.remove(Status::GRPC_MESSAGE);
+        headers.remove(error_kind::KEY);
+        let mut shown = Status::new(status.code(), Names::of(state).prose(status.message()));
+        if let Some(kind) = error_kind::of(&status).filter(|kind| !error_kind::has_values(kind)) {
+            shown = error_kind::attach(shown, &kind);
+        }
         // If this fails, the error has no text.
-        let _ = Status::new(status.code(), Names::of(state).prose(status.message()))
-            .add_header(headers);
+        let _ = shown.add_header(headers);
     }
     headers.remove(Status::GRPC_STATUS_DETAILS);
 }
@@ -134,4 +139,29 @@ async fn first_message(body: Body) -> Option<Vec<u8>> {
         }
     }
     None
+}
+
+#[cfg(test)]
+mod tests {
+    use swarmlet_core::model::ErrorKind;
+
+    use super::*;
+
+    #[test]
+    fn a_viewer_gets_only_kinds_without_text() {
+        let report = "hunter2".to_owned();
+        for (kind, expected) in [
+            (ErrorKind::UnknownCall, Some(ErrorKind::UnknownCall)),
+            (ErrorKind::SecondaryObjectsFailed { report }, None),
+        ] {
+            let mut answer =
+                error_kind::attach(Status::internal("hunter2"), &kind).into_http::<()>();
+            filter_status(answer.headers_mut(), &State::default());
+            let shown = Status::from_header_map(answer.headers()).unwrap();
+            assert_eq!(
+                (shown.message(), error_kind::of(&shown)),
+                ("[hidden]", expected)
+            );
+        }
+    }
 }

@@ -46,7 +46,15 @@ impl Node {
         let runtime = engine(layout, &settings, ENGINE_PATIENCE).await?;
         let facts_of_machine = facts(&settings, settings.stored.listen)?;
         let description = describe(&facts_of_machine, runtime.as_ref()).await;
-        let joined = admission::join(&options, &settings, &description, obstacle).await?;
+        let admitted = admission::join(&options, &settings, &description, obstacle.clone()).await;
+        let joined = match admitted {
+            Ok(joined) => joined,
+            // A manager refuses with a copy of the obstacle. Only the original has its type.
+            Err(refusal) if obstacle == Some(refusal.to_string()) => {
+                return Err(listener.err().unwrap_or(refusal));
+            }
+            Err(error) => return Err(error),
+        };
         let facts = facts(&settings, joined.advertise)?;
         let record = NodeRecord {
             raft_id: joined.raft_id,

@@ -12,6 +12,11 @@ use tokio_util::sync::CancellationToken;
 use crate::layout::Layout;
 use crate::record::NodeRecord;
 
+/// The context of an error of [`listen`].
+#[derive(Debug, thiserror::Error)]
+#[error("cannot listen on {0} for other nodes (choose another address with --listen-addr)")]
+pub(crate) struct ClusterPortUnavailable(SocketAddr);
+
 /// Opens the manager on disk, if the node is one.
 pub(crate) async fn open_manager(
     layout: &Layout,
@@ -45,11 +50,9 @@ pub(crate) fn manager_config(layout: &Layout, record: &NodeRecord) -> ManagerCon
 
 /// Binds the cluster port.
 pub(crate) async fn listen(address: SocketAddr) -> Result<TcpListener> {
-    TcpListener::bind(address).await.with_context(|| {
-        format!(
-            "cannot listen on {address} for other nodes (choose another address with --listen-addr)"
-        )
-    })
+    TcpListener::bind(address)
+        .await
+        .context(ClusterPortUnavailable(address))
 }
 
 /// Serves the manager on the cluster port until `stop`.

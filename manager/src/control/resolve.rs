@@ -6,6 +6,8 @@ use swarmlet_core::model::{FileKind, Network, Node, Service, StoredFile, Task};
 use swarmlet_core::rejoin;
 use swarmlet_core::state::State;
 
+use crate::status::{no_such, not_found};
+
 pub(crate) fn service<'a>(state: &'a State, text: &str) -> Result<&'a Service, Status> {
     let found = pick(
         state.services().filter(|service| !service.removing),
@@ -15,14 +17,18 @@ pub(crate) fn service<'a>(state: &'a State, text: &str) -> Result<&'a Service, S
     );
     match found {
         Found::One(service) => Ok(service),
-        Found::None => Err(Status::not_found(match with_sidecar(state, text) {
-            Some(main) => format!(
-                "no such service: {text} is a sidecar in the tasks of {}: to change or remove it, edit the Compose \
-                 file and deploy again; to run a command in it, use `swarmlet exec {text}`",
-                main.spec.name
+        Found::None => Err(match with_sidecar(state, text) {
+            Some(main) => not_found(
+                "service",
+                text,
+                format!(
+                    "no such service: {text} is a sidecar in the tasks of {}: to change or remove it, edit the \
+                     Compose file and deploy again; to run a command in it, use `swarmlet exec {text}`",
+                    main.spec.name
+                ),
             ),
-            None => format!("no such service: {text}"),
-        })),
+            None => no_such("service", text),
+        }),
         Found::Many(count) => Err(ambiguous("service", text, count)),
     }
 }
@@ -46,7 +52,7 @@ pub(crate) fn node<'a>(state: &'a State, text: &str) -> Result<&'a Node, Status>
     );
     match found {
         Found::One(node) => Ok(node),
-        Found::None => Err(Status::not_found(format!("no such node: {text}"))),
+        Found::None => Err(no_such("node", text)),
         Found::Many(count) => Err(ambiguous("node", text, count)),
     }
 }
@@ -60,7 +66,7 @@ pub(super) fn network<'a>(state: &'a State, text: &str) -> Result<&'a Network, S
     );
     match found {
         Found::One(network) => Ok(network),
-        Found::None => Err(Status::not_found(format!("no such network: {text}"))),
+        Found::None => Err(no_such("network", text)),
         Found::Many(count) => Err(ambiguous("network", text, count)),
     }
 }
@@ -82,7 +88,7 @@ pub(super) fn file<'a>(
     );
     match found {
         Found::One(file) => Ok(file),
-        Found::None => Err(Status::not_found(format!("no such {kind}: {text}"))),
+        Found::None => Err(no_such(kind.name(), text)),
         Found::Many(count) => Err(ambiguous(kind.name(), text, count)),
     }
 }
@@ -96,7 +102,7 @@ pub(crate) fn task<'a>(state: &'a State, text: &str) -> Result<&'a Task, Status>
     let found = pick(state.tasks(), text, |task| task.id.as_str(), |_| "");
     match found {
         Found::One(task) => Ok(task),
-        Found::None => Err(Status::not_found(format!("no such task: {text}"))),
+        Found::None => Err(no_such("task", text)),
         Found::Many(count) => Err(ambiguous("task", text, count)),
     }
 }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use crate::status::no_such;
 use swarmlet_core::backup_schedule::last_backup;
 use swarmlet_core::model::{Constraint, ConstraintOp, NAMESPACE_LABEL, ServiceSpec, Volume};
 use swarmlet_core::operations;
@@ -17,11 +18,13 @@ use tonic::Status;
 pub(super) fn named<'a>(state: &'a State, name: &str) -> Result<&'a Volume, Status> {
     let volume = state.volume(name);
     volume.ok_or_else(|| {
-        Status::not_found(if state.copies_of(name).any(|(_, copy)| copy.is_shared) {
-            format!("volume {name} is on shared storage, which belongs to no node: see `swarmlet volume ls --copies`")
+        if state.copies_of(name).any(|(_, copy)| copy.is_shared) {
+            Status::not_found(format!(
+                "volume {name} is on shared storage, which belongs to no node: see `swarmlet volume ls --copies`"
+            ))
         } else {
-            format!("no such volume: {name}")
-        })
+            no_such("volume", name)
+        }
     })
 }
 

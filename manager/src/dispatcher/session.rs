@@ -13,10 +13,11 @@ use tokio::time::{Instant, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 use tonic::{Status, Streaming};
 
-use swarmlet_core::model::{NodeDescription, NodeId, NodeState, Version, VolumeList};
+use swarmlet_core::model::{ErrorKind, NodeDescription, NodeId, NodeState, Version, VolumeList};
 use swarmlet_core::state::State;
 use swarmlet_core::{schema, volumes};
 use swarmlet_proto::convert::LenientReader;
+use swarmlet_proto::error_kind;
 use swarmlet_proto::v1;
 use swarmlet_proto::v1::agent_message::Kind as From;
 use swarmlet_proto::v1::manager_message::Kind as To;
@@ -97,7 +98,7 @@ impl Session {
         };
         let reason = end.as_ref().err().map(Status::message);
         // Without a leader no session starts, and each agent tries again every second.
-        if reason != Some(crate::status::NO_LEADER) {
+        if end.as_ref().err().and_then(error_kind::of) != Some(ErrorKind::NoLeader) {
             tracing::info!(node = %self.node, reason, "session ended");
         }
         if let Err(status) = end {

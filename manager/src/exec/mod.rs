@@ -18,7 +18,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use swarmlet_core::exec::Chosen;
-use swarmlet_core::model::{NodeId, NodeState};
+use swarmlet_core::model::{ErrorKind, NodeId, NodeState};
+use swarmlet_proto::error_kind;
 use swarmlet_proto::identity::PeerIdentity;
 use swarmlet_proto::v1;
 use swarmlet_proto::v1::exec_client::ExecClient;
@@ -208,9 +209,8 @@ impl Exec for ExecService {
                 (chosen, &mut attach.task_id)
             }
             _ => {
-                return Err(Status::invalid_argument(
-                    "the first message must start a command",
-                ));
+                let status = Status::invalid_argument("the first message must start a command");
+                return Err(error_kind::attach(status, &ErrorKind::UnknownCall));
             }
         };
         let (container, task_name) = target::container(chosen.task, name);

@@ -10,6 +10,7 @@ use tokio::sync::watch;
 use tonic::{Code, Status};
 
 use crate::control::resolve;
+use crate::status::no_such;
 
 /// Agents that support this schema can copy files.
 const COPY_SCHEMA: u32 = 2;
@@ -149,7 +150,7 @@ fn named<'a>(state: &'a State, text: &str) -> Result<Vec<&'a Task>, Status> {
             "no container of {text} has started: see `swarmlet service ps {}`",
             main.spec.name
         )),
-        None => Status::not_found(format!("no such task or service: {text}")),
+        None => no_such("task or service", text),
     })
 }
 

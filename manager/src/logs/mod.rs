@@ -27,8 +27,9 @@ use std::time::Duration;
 
 use futures_util::{Stream, StreamExt, stream};
 use swarmlet_core::logs::{Labelled, Target};
-use swarmlet_core::model::NodeId;
+use swarmlet_core::model::{ErrorKind, NodeId};
 use swarmlet_core::state::State;
+use swarmlet_proto::error_kind;
 use swarmlet_proto::identity::PeerIdentity;
 use swarmlet_proto::v1;
 use swarmlet_proto::v1::logs_server::Logs;
@@ -204,7 +205,7 @@ fn target(state: &State, request: &v1::ReadLogsRequest) -> Result<Target, Status
             Ok(service) => Ok(Target::Service(service.id.clone())),
             Err(status) if status.code() == tonic::Code::NotFound => sidecar().map_err(|status| {
                 if status.code() == tonic::Code::NotFound {
-                    Status::not_found(format!("no such task or service: {text}"))
+                    status::no_such("task or service", text)
                 } else {
                     status
                 }
@@ -220,8 +221,9 @@ fn target(state: &State, request: &v1::ReadLogsRequest) -> Result<Target, Status
                 names: request.service_names.iter().cloned().collect(),
             }))
         }
-        v1::LogTarget::Unspecified => Err(Status::invalid_argument(
-            "the request does not specify the kind of its target",
+        v1::LogTarget::Unspecified => Err(error_kind::attach(
+            Status::invalid_argument("the request does not specify the kind of its target"),
+            &ErrorKind::UnknownValue,
         )),
     }
 }

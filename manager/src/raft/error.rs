@@ -142,7 +142,8 @@ pub enum ProposeError {
         /// Size limit in bytes.
         limit: usize,
     },
-    /// The disk is almost full. Nothing was written. Leaders recognize a full follower by the start of this text.
+    /// The disk is almost full. Nothing was written. Leaders up to 0.4.0 recognize a full follower by the start of
+    /// this text.
     #[error(
         "the disk of this manager has {free_mib} MiB left, and writes are refused below \
          {floor_mib} MiB: free up disk space"

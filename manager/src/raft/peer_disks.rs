@@ -7,15 +7,14 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use swarmlet_core::model::ErrorKind;
+use swarmlet_proto::error_kind;
 use tokio::time::Instant;
+use tonic::Status;
 use tonic::metadata::MetadataMap;
-use tonic::{Code, Status};
 
 const FREE_KEY: &str = "x-swarmlet-free-bytes";
 const FULL_KEY: &str = "x-swarmlet-full-managers";
-
-/// How every version begins its refusal of entries.
-const REFUSAL: &str = "the disk of this manager";
 
 /// How long a refusal without a number counts. It is repeated several times a second while the disk is full.
 const REFUSAL_LASTS: Duration = Duration::from_secs(2);
@@ -41,7 +40,7 @@ pub(super) fn add_free(metadata: &mut MetadataMap, free_bytes: Option<u64>) {
 
 /// Whether a manager has refused entries because its disk is full.
 pub(super) fn is_refusal(status: &Status) -> bool {
-    status.code() == Code::ResourceExhausted && status.message().starts_with(REFUSAL)
+    error_kind::of(status) == Some(ErrorKind::DiskFull)
 }
 
 impl PeerDisks {

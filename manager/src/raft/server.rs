@@ -10,8 +10,8 @@ use openraft::error::RaftError;
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use swarmlet_core::model::Timestamp;
-use swarmlet_proto::{expelled, v1};
+use swarmlet_core::model::{ErrorKind, Timestamp};
+use swarmlet_proto::{error_kind, expelled, v1};
 use tonic::{Request, Response, Status};
 
 use super::disk_space::FreeSpace;
@@ -82,7 +82,7 @@ impl RaftService {
     fn refusal(&self, full: &ProposeError) -> Status {
         let mut status = Status::resource_exhausted(full.to_string());
         peer_disks::add_free(status.metadata_mut(), self.space.free_bytes());
-        status
+        error_kind::attach(status, &ErrorKind::DiskFull)
     }
 
     fn ends(&self) -> Ends {

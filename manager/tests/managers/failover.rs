@@ -4,8 +4,9 @@ use std::time::{Duration, Instant};
 
 use tonic::Code;
 
-use swarmlet_proto::v1;
+use swarmlet_core::model::ErrorKind;
 use swarmlet_proto::v1::control_client::ControlClient;
+use swarmlet_proto::{error_kind, v1};
 
 use crate::agent::{Agent, watch_for};
 use crate::harness::{Node, channel, until};
@@ -13,6 +14,23 @@ use crate::time_limit::within;
 
 const NO_LEADER: &str = "The swarm does not have a leader. It's possible that too few managers \
     are online. Make sure more than half of the managers are online.";
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_follower_passes_on_the_kind_of_an_error() {
+    let first = Node::first().await;
+    let second = first.another().await;
+    let request = v1::RemoveServiceRequest {
+        id: "größe".to_owned(),
+        allow_unguarded: false,
+    };
+    let status = second.control().remove_service(request).await.unwrap_err();
+    assert!(status.metadata().contains_key(error_kind::KEY), "{status}");
+    let (object, name) = ("service".to_owned(), "größe".to_owned());
+    assert_eq!(
+        error_kind::of(&status),
+        Some(ErrorKind::NotFound { object, name })
+    );
+}
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_follower_answers_as_the_leader_does() {

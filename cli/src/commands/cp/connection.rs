@@ -8,7 +8,7 @@ use swarmlet_proto::v1;
 use swarmlet_proto::v1::exec_input::Kind as Input;
 use swarmlet_proto::v1::exec_output::Kind as Output;
 use tokio::sync::{mpsc, oneshot};
-use tonic::{Code, Status, Streaming};
+use tonic::Streaming;
 
 use super::rules::Found;
 use crate::client::{Client, ClientError, call, missing, status_error};
@@ -31,21 +31,12 @@ impl Connection {
         // The queue is empty, so this does not wait.
         input.send(message(Input::Copy(target))).await?;
         let messages = futures_util::stream::poll_fn(move |context| messages.poll_recv(context));
-        let opened = async {
-            client.exec().run(messages).await.map_err(|status| {
-                // This is how a manager of version 0.1 refuses a first message that it does not know.
-                match status.code() == Code::InvalidArgument
-                    && status.message().starts_with("the first message")
-                {
-                    true => Status::failed_precondition(
-                        "the manager runs a version of swarmlet that cannot copy files: upgrade swarmlet on the \
-                         manager",
-                    ),
-                    false => status,
-                }
-            })
+        let mut output = match call(client.exec().run(messages)).await {
+            Err(ClientError::Unsupported(_)) => bail!(
+                "the manager runs a version of swarmlet that cannot copy files: upgrade swarmlet on the manager"
+            ),
+            answer => answer?,
         };
-        let mut output = call(opened).await?;
         match receive(&mut output).await? {
             Output::Place(place) => Ok(Self {
                 input,

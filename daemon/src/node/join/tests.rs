@@ -4,8 +4,9 @@ use std::fs;
 use std::net::SocketAddr;
 
 use swarmlet_agent::runtime;
-use swarmlet_core::model::{Availability, ClusterSpec, Role, RuntimeKind};
+use swarmlet_core::model::{Availability, ClusterSpec, ErrorKind, Role, RuntimeKind};
 use swarmlet_manager::BootstrapRequest;
+use swarmlet_proto::error_kind;
 use swarmlet_proto::v1;
 use swarmlet_proto::v1::control_client::ControlClient;
 use tempfile::TempDir;
@@ -62,20 +63,24 @@ impl Cluster {
         Layout::new(self.dir.path().join("second"))
     }
 
-    /// Asks the managers to admit the second node as a manager.
-    async fn admit(&self, advertise: &str, settings: &Settings) -> Result<admission::Joined> {
+    async fn join_options(&self, advertise: &str) -> JoinOptions {
         let request = v1::JoinTokenRequest {
             role: Role::Manager.to_string(),
             rotate: false,
         };
         let mut control = ControlClient::new(self.first.local_routes());
         let answer = control.join_token(request).await.unwrap().into_inner();
-        let options = JoinOptions {
+        JoinOptions {
             credential: admission::Credential::Token(answer.token.parse().unwrap()),
             remotes: vec![self.address.to_string()],
             advertise: advertise.to_owned(),
             availability: Availability::Active,
-        };
+        }
+    }
+
+    /// Asks the managers to admit the second node as a manager.
+    async fn admit(&self, advertise: &str, settings: &Settings) -> Result<admission::Joined> {
+        let options = self.join_options(advertise).await;
         let runtime = runtime::open(RuntimeKind::Process, None).unwrap();
         let facts = facts(settings, settings.stored.listen).unwrap();
         let description = describe(&facts, runtime.as_ref()).await;
@@ -209,4 +214,30 @@ async fn a_taken_port_for_containers_is_told_before_the_managers_are_asked() {
     let expected = format!("cannot listen on {relay} for containers of other nodes");
     assert!(error.starts_with(&expected), "{error}");
     assert_eq!(cluster.first.state().nodes().count(), 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_taken_cluster_port_keeps_its_kind_through_the_refusal_of_a_manager() {
+    let cluster = Cluster::new().await;
+    let (_taken, address) = port(ANY_PORT).await;
+    let settings = Settings {
+        stored: StoredSettings {
+            listen: address,
+            ..StoredSettings::default()
+        },
+        runtime: RuntimeKind::Process,
+        ..Settings::default()
+    };
+    let (layout, options) = (
+        cluster.layout(),
+        cluster.join_options(&address.to_string()).await,
+    );
+    layout.create().unwrap();
+    let joined = Node::join(&layout, settings, options).await;
+    let status = crate::daemon::refused(&joined.err().unwrap());
+    assert!(status.metadata().contains_key(error_kind::KEY), "{status}");
+    assert_eq!(
+        error_kind::of(&status),
+        Some(ErrorKind::ClusterPortUnavailable)
+    );
 }
