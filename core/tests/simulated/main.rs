@@ -30,3 +30,5 @@ mod scenarios;
 mod shown;
 #[cfg(test)]
 mod simulation;
+#[cfg(test)]
+mod viewer_words;
