@@ -43,6 +43,13 @@ impl TypedValueParser for FormatParser {
         arg: Option<&Arg>,
         value: &OsStr,
     ) -> Result<OutputFormat, clap::Error> {
+        // clap's own message would repeat the whole value.
+        Template::check_size(value.len()).map_err(|error| {
+            clap::Error::raw(
+                clap::error::ErrorKind::ValueValidation,
+                format!("invalid --format: {error}"),
+            )
+        })?;
         str::parse::<OutputFormat>.parse_ref(command, arg, value)
     }
 

@@ -1,5 +1,7 @@
 //! `cluster`, `join-token`, `info`.
 
+use std::time::Duration;
+
 use anyhow::Result;
 use serde::Serialize;
 use swarmlet_core::model::{Cidr, Role, Timestamp};
@@ -220,7 +222,8 @@ pub(crate) async fn info(args: &InfoArgs, client: &Client) -> Result<()> {
     };
     if let OutputFormat::Template(template) = &args.format {
         return Ok(print(&template.line(
-            docker_info(&row, template, client).await?,
+            &docker_info(&row, template, client).await?,
+            &serde_json::json!({"Swarm": {"Nodes": 0, "Managers": 0, "RemoteManagers": []}}),
             &serde_json::to_value(&row)?,
         )?)?);
     }
@@ -241,17 +244,25 @@ async fn docker_info(
     template: &crate::template::Template,
     client: &Client,
 ) -> Result<serde_json::Value> {
+    /// Scripts use `info` to see whether the daemon runs, so it must not wait for a leader without need.
+    const NODES_DEADLINE: Duration = Duration::from_secs(2);
     let is_manager = row.role == "manager";
-    // Only a manager can count them, and only with a leader.
-    let counts = is_manager
-        && ["Nodes", "Managers"]
-            .iter()
-            .any(|name| template.mentions(name));
-    let nodes = if counts {
-        client.nodes().await?
+    let needs_nodes = ["Nodes", "Managers", "RemoteManagers"]
+        .iter()
+        .any(|name| template.mentions(name));
+    let nodes = if is_manager && needs_nodes {
+        Some(client.nodes().await?)
+    } else if is_manager && row.has_leader == Some(true) {
+        let answer = tokio::time::timeout(NODES_DEADLINE, client.nodes()).await;
+        answer.ok().and_then(Result::ok)
     } else {
-        Vec::new()
+        None
     };
+    if row.role == "worker" && template.mentions("RemoteManagers") {
+        eprintln!(
+            "WARNING: .Swarm.RemoteManagers is empty on a worker: run this command on a manager"
+        );
+    }
     let address = row
         .address
         .parse::<std::net::SocketAddr>()
@@ -261,13 +272,13 @@ async fn docker_info(
         "NodeID": row.node, "NodeAddr": address.unwrap_or_default(), "ControlAvailable": is_manager, "Error": "",
         "Cluster": is_manager.then(|| serde_json::json!({"ID": row.cluster})),
     });
-    let managers = nodes
-        .iter()
-        .filter(|(node, _)| node.manager.is_some())
-        .count();
-    template.add(
-        &mut swarm,
-        &serde_json::json!({"Nodes": nodes.len(), "Managers": managers}),
-    );
+    if let Some(nodes) = nodes {
+        let managers = Vec::from_iter(nodes.iter().filter_map(|(node, _)| {
+            Some(serde_json::json!({"NodeID": node.id, "Addr": node.manager.as_ref()?.address}))
+        }));
+        swarm["Nodes"] = nodes.len().into();
+        swarm["Managers"] = managers.len().into();
+        swarm["RemoteManagers"] = managers.into();
+    }
     Ok(serde_json::json!({"Swarm": swarm, "ServerVersion": row.version}))
 }

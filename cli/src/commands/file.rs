@@ -125,18 +125,7 @@ async fn inspect(kind: FileKind, args: &FileInspectArgs, client: &Client) -> Res
             Err(error) => failures.note(&error),
         }
     }
-    let mut views: Vec<View> = found.iter().map(View::of_file).collect();
-    // In Go, the data are bytes, which only `json` writes in base64.
-    if kind == FileKind::Config
-        && args
-            .printed
-            .template()
-            .is_some_and(|template| !template.mentions("json"))
-    {
-        for (view, file) in views.iter_mut().zip(&found) {
-            view.json["Spec"]["Data"] = String::from_utf8_lossy(&file.spec.content.0).into();
-        }
-    }
+    let views = found.iter().map(View::of_file).collect();
     let found: Vec<_> = found.into_iter().map(InspectedFile::from).collect();
     print_inspected(&found, views, &args.printed)?;
     failures.result()

@@ -27,9 +27,8 @@ pub(crate) async fn run(args: &InspectArgs, client: &Client) -> Result<()> {
         }
     }
     if let OutputFormat::Template(template) = &args.format {
-        for View { mut json, fields } in found {
-            template.fill(&mut json, &fields);
-            print(&template.line(json, &serde_json::json!({}))?)?;
+        for View { json, fields } in found {
+            print(&template.line(&json, &fields, &serde_json::json!({}))?)?;
         }
     } else {
         let objects = Vec::from_iter(found.into_iter().map(|view| view.json));

@@ -99,12 +99,11 @@ fn print_inspected<T: Display + Serialize>(
 
 /// `own` is the JSON that `inspect` prints for the same objects.
 fn print_templated(template: &Template, views: Vec<View>, own: &str) -> Result<()> {
-    for (View { mut json, fields }, own) in views
+    for (View { json, fields }, own) in views
         .into_iter()
         .zip(serde_json::from_str::<Vec<Value>>(own)?)
     {
-        template.fill(&mut json, &fields);
-        print(&template.line(json, &own)?)?;
+        print(&template.line(&json, &fields, &own)?)?;
     }
     Ok(())
 }

@@ -80,7 +80,7 @@ pub(crate) fn event_text(event: &v1::Event, template: &Template) -> anyhow::Resu
     let json: serde_json::Value = serde_json::from_str(&event_json(event)?)?;
     // Templates name the fields of Go's struct, which differ from these keys of its JSON.
     let of_struct = serde_json::json!({"Scope": json["scope"], "Time": json["time"], "TimeNano": json["timeNano"]});
-    template.line(json, &of_struct)
+    template.line(&json, &serde_json::Value::Null, &of_struct)
 }
 
 #[derive(Serialize)]

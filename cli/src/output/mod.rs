@@ -164,21 +164,24 @@ pub(crate) fn list<R: Row>(rows: &[R], style: Style<'_>) -> anyhow::Result<Strin
             .collect(),
         Style::Template(template) => {
             let fields = |row: &R| {
-                let own = serde_json::to_value(row)?;
-                let mut fields = row.docker_fields().unwrap_or_else(|| own.clone());
-                template.add(&mut fields, &own);
-                template.add(
-                    &mut fields,
-                    &R::OPTIONAL.iter().map(|name| (*name, "")).collect(),
-                );
-                Ok(fields)
+                let mut own = serde_json::to_value(row)?;
+                let docker = row.docker_fields().unwrap_or_else(|| own.clone());
+                for name in R::OPTIONAL {
+                    if own.get(name).is_none() {
+                        own[name] = "".into();
+                    }
+                }
+                Ok((docker, own))
             };
             let header = |field: &str| {
                 let title = R::TITLES.iter().find(|(name, _)| *name == field);
                 title.map_or_else(|| template::header(field), |(_, title)| (*title).to_owned())
             };
             template.rows(
-                rows.iter().map(fields).collect::<anyhow::Result<_>>()?,
+                &rows
+                    .iter()
+                    .map(fields)
+                    .collect::<anyhow::Result<Vec<_>>>()?,
                 header,
             )
         }

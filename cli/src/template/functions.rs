@@ -1,76 +1,171 @@
-//! The functions that Docker adds to Go's templates, and the conversion between JSON and their values.
+//! The functions of Go's templates, and those that Docker adds.
 
-use std::sync::{Arc, LazyLock};
+use std::cmp::Ordering;
 
-use gotmpl::{Result, Template, TemplateError, Value};
-use serde_json::Value as Json;
+use gotmpl::TemplateError;
 
-/// No terminal is wider. A larger padding could exhaust the memory.
+use super::limits::StepBudget;
+use super::printf::printf;
+use super::value::Value;
+use super::{Error, Result, times};
+
+/// A larger padding is cut.
 const MAX_PADDING: usize = 1000;
 
-/// Stands for a pointer to a struct without fields, as in `.Spec.Mode.Global`. Go takes it as true, unlike an empty map.
-static EMPTY_STRUCT: LazyLock<Arc<str>> = LazyLock::new(|| "{}".into());
+/// These functions have no effect in the first line of a table.
+pub(super) const IGNORED_IN_HEADERS: [&str; 7] = [
+    "json", "lower", "upper", "title", "split", "join", "truncate",
+];
 
-pub(super) fn for_values() -> Template {
-    Template::new("format")
-        .func("json", |args| {
-            Ok(string(to_json(argument(args, 0)?).to_string()))
-        })
-        .func("lower", |args| Ok(string(text(args, 0)?.to_lowercase())))
-        .func("upper", |args| Ok(string(text(args, 0)?.to_uppercase())))
-        .func("title", |args| Ok(string(title(text(args, 0)?))))
-        .func("split", |args| {
-            Ok(Value::List(
-                text(args, 0)?.split(text(args, 1)?).map(string).collect(),
-            ))
-        })
-        .func("join", join)
-        .func("pad", pad)
-        .func("truncate", |args| {
-            Ok(string(String::from_iter(
-                text(args, 0)?.chars().take(count(args, 1)?),
-            )))
-        })
-        .func("index", index)
+/// A function whose result can be many times larger than its arguments spends steps before it allocates.
+pub(super) fn call(name: &str, args: &[Value], budget: &mut StepBudget) -> Result<Value> {
+    let arg = |position: usize| {
+        args.get(position)
+            .ok_or_else(|| Error::Invalid(format!("{name} is missing argument {}", position + 1)))
+    };
+    // These three take the same time for any size of value.
+    match name {
+        "index" => {
+            return args
+                .iter()
+                .skip(1)
+                .try_fold(arg(0)?.clone(), |value, key| index(&value, key));
+        }
+        "len" => return Ok(Value::Int(length(arg(0)?)? as i128)),
+        "not" => return Ok(Value::Bool(!arg(0)?.is_true())),
+        _ => args
+            .iter()
+            .try_for_each(|value| budget.spend(value.steps()))?,
+    }
+    let result = match name {
+        "eq" | "ne" => {
+            let mut is_equal = equals(arg(0)?, arg(1)?)?;
+            for other in &args[2..] {
+                is_equal = is_equal || equals(arg(0)?, other)?;
+            }
+            Value::Bool(is_equal == (name == "eq"))
+        }
+        "lt" => Value::Bool(compare(arg(0)?, arg(1)?)?.is_lt()),
+        "le" => Value::Bool(compare(arg(0)?, arg(1)?)?.is_le()),
+        "gt" => Value::Bool(compare(arg(0)?, arg(1)?)?.is_gt()),
+        "ge" => Value::Bool(compare(arg(0)?, arg(1)?)?.is_ge()),
+        "slice" => slice(arg(0)?, &args[1..])?,
+        "print" => print(args).into(),
+        "println" => (join(args.iter(), " ", budget)? + "\n").into(),
+        "printf" => printf(&arg(0)?.text()?, &args[1..], budget)?.into(),
+        "html" => gotmpl::html_escape(&arg(0)?.printed()).into(),
+        "js" => gotmpl::js_escape(&arg(0)?.printed()).into(),
+        "urlquery" => gotmpl::url_encode(&arg(0)?.printed()).into(),
+        "json" => arg(0)?.to_json().to_string().into(),
+        "lower" => arg(0)?.text()?.to_lowercase().into(),
+        "upper" => arg(0)?.text()?.to_uppercase().into(),
+        "title" => title(&arg(0)?.text()?).into(),
+        "truncate" => String::from_iter(arg(0)?.text()?.chars().take(count(arg(1)?)?)).into(),
+        "pad" => pad(&arg(0)?.text()?, count(arg(1)?)?, count(arg(2)?)?).into(),
+        "split" => split(&arg(0)?.text()?, &arg(1)?.text()?, budget)?,
+        "join" => Value::from(match arg(0)? {
+            Value::Nil => String::new(),
+            Value::List(items) => join(items.iter(), &arg(1)?.text()?, budget)?,
+            Value::Object(object) => join(object.entries.values(), &arg(1)?.text()?, budget)?,
+            other => return Err(other.mismatch("list")),
+        }),
+        _ => return Err(TemplateError::UndefinedFunction(name.to_owned()).into()),
+    };
+    budget.spend(result.steps())?;
+    Ok(result)
 }
 
-/// In the first line of a table, only `pad` has an effect.
-pub(super) fn for_headers() -> Template {
-    let names = [
-        "json", "lower", "upper", "title", "split", "join", "truncate",
-    ];
-    names.into_iter().fold(for_values(), |template, name| {
-        template.func(name, |args| argument(args, 0).cloned())
-    })
+/// Docker's maps contain texts, so a missing key gives an empty one.
+pub(super) fn index(value: &Value, key: &Value) -> Result<Value> {
+    let empty = || Value::from(String::new());
+    let found = match (value, key) {
+        (Value::Nil, Value::Text(_)) => Some(empty()),
+        (Value::Object(object), _) => Some(object.get(&key.text()?).cloned().unwrap_or_else(empty)),
+        (Value::List(items), _) => items.get(count(key)?).cloned(),
+        _ => value
+            .text()?
+            .as_bytes()
+            .get(count(key)?)
+            .map(|byte| Value::Int((*byte).into())),
+    };
+    found.ok_or_else(|| Error::Invalid(format!("index out of range: {key}")))
 }
 
-fn string(text: impl Into<Arc<str>>) -> Value {
-    Value::String(text.into())
-}
-
-fn argument(args: &[Value], position: usize) -> Result<&Value> {
-    args.get(position).ok_or_else(|| {
-        TemplateError::Exec(format!("a function is missing argument {}", position + 1))
-    })
-}
-
-fn text(args: &[Value], position: usize) -> Result<&str> {
-    let value = argument(args, position)?;
-    value.as_str().ok_or(TemplateError::TypeMismatch {
-        expected: "string",
-        got: value.type_name(),
-    })
-}
-
-fn count(args: &[Value], position: usize) -> Result<usize> {
-    let value = argument(args, position)?;
-    let number = value
-        .as_int()
+fn count(value: &Value) -> Result<usize> {
+    let count = value
+        .whole_number()
         .and_then(|number| usize::try_from(number).ok());
-    number.ok_or(TemplateError::TypeMismatch {
-        expected: "a number that is not negative",
-        got: value.type_name(),
+    count.ok_or_else(|| value.mismatch("a number that is not negative"))
+}
+
+fn length(value: &Value) -> Result<usize> {
+    Ok(match value {
+        Value::List(items) => items.len(),
+        Value::Object(object) => object.entries.len(),
+        _ => value
+            .text()
+            .map_err(|_| value.mismatch("list, map or string"))?
+            .len(),
     })
+}
+
+fn equals(left: &Value, right: &Value) -> Result<bool> {
+    Ok(match (left, right) {
+        (Value::Nil, other) | (other, Value::Nil) => matches!(other, Value::Nil),
+        (Value::Bool(left), Value::Bool(right)) => left == right,
+        _ => compare(left, right)?.is_eq(),
+    })
+}
+
+/// Unlike in Go, a time can be compared with a text in the form of `--format json`.
+fn compare(left: &Value, right: &Value) -> Result<Ordering> {
+    let text = |value: &Value| match value {
+        Value::Time(time) => Some(times::format(*time, "2006-01-02T15:04:05.000Z")),
+        _ => value.text().ok().map(String::from),
+    };
+    let order = match (left, right, left.whole_number().zip(right.whole_number())) {
+        (_, _, Some((left, right))) => Some(left.cmp(&right)),
+        (Value::Float(left), Value::Float(right), _) => left.partial_cmp(right),
+        (Value::Duration { .. }, _, _) | (_, Value::Duration { .. }, _) => None,
+        _ => text(left)
+            .zip(text(right))
+            .map(|(left, right)| left.cmp(&right)),
+    };
+    order.ok_or_else(|| {
+        Error::Invalid(format!(
+            "cannot compare {} with {}",
+            left.type_name(),
+            right.type_name()
+        ))
+    })
+}
+
+fn slice(value: &Value, bounds: &[Value]) -> Result<Value> {
+    let length = length(value)?;
+    let start = bounds.first().map_or(Ok(0), count)?;
+    let end = bounds.get(1).map_or(Ok(length), count)?;
+    let part = match value {
+        Value::List(items) => items.get(start..end).map(|part| Value::List(part.into())),
+        _ => value
+            .text()?
+            .get(start..end)
+            .map(|part| Value::Text(part.into())),
+    };
+    part.ok_or_else(|| Error::Invalid(format!("cannot slice [{start}:{end}] with length {length}")))
+}
+
+/// A space separates two values if neither is a string.
+fn print(args: &[Value]) -> String {
+    let (mut text, mut follows_string) = (String::new(), true);
+    for value in args {
+        let is_string = matches!(value, Value::Text(_) | Value::Bytes { .. });
+        if !is_string && !follows_string {
+            text.push(' ');
+        }
+        text += &value.to_string();
+        follows_string = is_string;
+    }
+    text
 }
 
 fn title(text: &str) -> String {
@@ -86,82 +181,32 @@ fn title(text: &str) -> String {
         .collect()
 }
 
-fn join(args: &[Value]) -> Result<Value> {
-    let items: Vec<String> = match argument(args, 0)? {
-        Value::Nil => Vec::new(),
-        Value::List(items) => items.iter().map(ToString::to_string).collect(),
-        Value::Map(entries) => entries.values().map(ToString::to_string).collect(),
-        other => {
-            return Err(TemplateError::TypeMismatch {
-                expected: "list",
-                got: other.type_name(),
-            });
-        }
-    };
-    Ok(string(items.join(text(args, 1)?)))
+fn split(text: &str, separator: &str, budget: &mut StepBudget) -> Result<Value> {
+    let parts = text
+        .split(separator)
+        .map(|part| budget.spend(1).map(|()| Value::Text(part.into())));
+    Ok(Value::List(parts.collect::<Result<_>>()?))
 }
 
-fn pad(args: &[Value]) -> Result<Value> {
-    let spaces = |position| count(args, position).map(|count| " ".repeat(count.min(MAX_PADDING)));
-    Ok(string(match text(args, 0)? {
-        "" => String::new(),
-        text => format!("{}{text}{}", spaces(1)?, spaces(2)?),
-    }))
-}
-
-/// Docker's maps contain texts, so a missing key gives an empty one.
-fn index(args: &[Value]) -> Result<Value> {
-    args.iter()
-        .skip(1)
-        .try_fold(argument(args, 0)?.clone(), |value, key| {
-            match (&value, key) {
-                (Value::Nil, Value::String(_)) => Ok(string("")),
-                (Value::Map(entries), Value::String(key)) if !entries.contains_key(key) => {
-                    Ok(string(""))
-                }
-                _ => value.index(key),
-            }
-        })
-}
-
-pub(super) fn from_json(json: &Json) -> Value {
-    let entry = |(key, value): (&String, &Json)| match key.as_str() {
-        "Global" | "GlobalJob" if value.is_object() => {
-            (key.as_str().into(), Value::String(EMPTY_STRUCT.clone()))
+fn join<'a>(
+    items: impl Iterator<Item = &'a Value>,
+    separator: &str,
+    budget: &mut StepBudget,
+) -> Result<String> {
+    let mut text = String::new();
+    for (position, item) in items.enumerate() {
+        if position > 0 {
+            budget.append(&mut text, separator)?;
         }
-        _ => (key.as_str().into(), from_json(value)),
-    };
-    match json {
-        Json::Null => Value::Nil,
-        Json::Bool(flag) => Value::Bool(*flag),
-        Json::Number(number) => {
-            let whole = number
-                .as_i64()
-                .map(Value::Int)
-                .or(number.as_u64().map(Value::Uint));
-            whole.unwrap_or(Value::Float(number.as_f64().unwrap_or_default()))
-        }
-        Json::String(text) => string(text.as_str()),
-        Json::Array(items) => Value::List(items.iter().map(from_json).collect()),
-        Json::Object(fields) => Value::Map(Arc::new(fields.iter().map(entry).collect())),
+        text += &item.to_string();
     }
+    Ok(text)
 }
 
-fn to_json(value: &Value) -> Json {
-    match value {
-        Value::Nil | Value::Function(_) => Json::Null,
-        Value::Bool(flag) => (*flag).into(),
-        Value::Int(number) => (*number).into(),
-        Value::Uint(number) => (*number).into(),
-        Value::Float(number) => (*number).into(),
-        Value::String(text) if Arc::ptr_eq(text, &EMPTY_STRUCT) => serde_json::json!({}),
-        Value::String(text) => (**text).into(),
-        Value::List(items) => items.iter().map(to_json).collect(),
-        // Docker leaves nil pointers out.
-        Value::Map(entries) => entries
-            .iter()
-            .filter(|(_, value)| !matches!(value, Value::Nil))
-            .map(|(key, value)| (&**key, to_json(value)))
-            .collect(),
+fn pad(text: &str, before: usize, after: usize) -> String {
+    let spaces = |count: usize| " ".repeat(count.min(MAX_PADDING));
+    match text {
+        "" => String::new(),
+        text => format!("{}{text}{}", spaces(before), spaces(after)),
     }
 }

@@ -200,3 +200,13 @@ fn a_plan_lists_the_fields_that_change_without_secrets() {
         assert!(!format!("{table:?} {json:?}").contains("hunter"));
     }
 }
+
+#[test]
+fn a_template_of_info_has_the_managers() {
+    let cluster = Cluster::with_workers(1);
+    let template = "{{range .Swarm.RemoteManagers}}{{.Addr}} {{eq .NodeID $.Swarm.NodeID}}{{end}}";
+    let [manager, worker] = [0, 1].map(|node| cluster.ok(node, &["info", "--format", template]));
+    assert_eq!(manager.stdout, format!("{} true\n", cluster.address(0)));
+    assert_eq!(worker.stdout, "\n");
+    assert!(worker.stderr.contains("is empty on a worker"));
+}

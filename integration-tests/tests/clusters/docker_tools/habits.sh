@@ -90,7 +90,10 @@ network inspect -f '{{.Id}} {{.Name}} {{.Internal}} {{(index .IPAM.Config 0).Sub
 secret ls --format '{{.ID}} {{.Name}} {{.Label "team"}}'
 secret inspect -f '{{.Spec.Name}} {{json .Spec.Labels}}' key
 config inspect -f '{{printf "%s" .Spec.Data}}' page
-config inspect -f '{{json .Spec.Data}}' page
+config inspect -f '{{json .Spec.Data}} {{printf "%s" .Spec.Data}}' page
+node inspect -f '{{len .Spec.Labels}} {{.Spec.Labels}} {{.Spec.Labels.none}}' host2
+service inspect -f '{{.CreatedAt.Unix}} {{.CreatedAt.Format "Jan _2 15:04"}} {{json .CreatedAt}} {{.CreatedAt}} {{printf "%v %[1]d" .Spec.UpdateConfig.Monitor}}' shop_web
+info --format '{{range .Swarm.RemoteManagers}}{{.NodeID}} {{.Addr}} {{end}}'
 info --format '{{.Swarm.LocalNodeState}} {{.Swarm.ControlAvailable}} {{.Swarm.NodeID}} {{.Swarm.NodeAddr}} {{.Swarm.Nodes}} {{.Swarm.Managers}}'
 END
 exit $((failures > 0))
