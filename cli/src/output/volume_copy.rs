@@ -16,7 +16,10 @@ pub(crate) struct ShownCopy {
     pub(crate) node: NodeId,
     pub(crate) hostname: String,
     identity: String,
-    state: &'static str,
+    pub(crate) state: &'static str,
+    /// Whether it is on the node's disk, and is not the current data of a volume.
+    #[serde(skip)]
+    pub(crate) is_spare: bool,
 }
 
 /// All reported volumes, by name and host name.
@@ -42,6 +45,7 @@ pub(crate) fn volume_copies(state: &State) -> Vec<ShownCopy> {
                 hostname: node.description.hostname.clone(),
                 identity: copy.identity.clone(),
                 state: word,
+                is_spare: !copy.is_shared && !is_recorded(state, &node.id, copy),
             });
         }
     }

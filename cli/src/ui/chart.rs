@@ -44,7 +44,8 @@ pub(super) fn traffic(point: Option<&UsagePoint>) -> [String; 3] {
     [0, 1, 2].map(|at| or_dash(point.and_then(CHARTS[at].value), CHARTS[at].unit))
 }
 
-pub(super) fn section(view: &View<'_>, history: &ReadHistoryResponse) -> Markup {
+/// `scope` says whose CPU and memory the history has.
+pub(super) fn section(view: &View<'_>, history: &ReadHistoryResponse, scope: &str) -> Markup {
     // The next point of a subject that is alive is less than a tick away.
     let last_ms = history
         .points
@@ -64,7 +65,7 @@ pub(super) fn section(view: &View<'_>, history: &ReadHistoryResponse) -> Markup 
             div.heading {
                 h2 { "Load" }
                 @if known_ms > 0 {
-                    small { "times in UTC" }
+                    small { "CPU and memory of " (scope) " · times in UTC" }
                     @if history.marks.range(start_ms..).next().is_some() { small.legend { "deployment" } }
                 }
                 nav aria-label="Range of the charts" {

@@ -23,6 +23,7 @@ mod parts;
 mod requests;
 mod service;
 mod stacks;
+mod volumes;
 
 use std::net::Ipv4Addr;
 use std::sync::Arc;
@@ -41,6 +42,7 @@ use tokio::net::TcpListener;
 use self::feed::{Feed, in_time};
 use self::parts::View;
 use crate::args::UiArgs;
+use crate::commands::backup_schedule;
 use crate::output::print;
 use crate::remote::Target;
 
@@ -169,7 +171,10 @@ impl Site {
                 let list = requests::list(&view, &failed("", REQUESTS).await);
                 ("Failed requests", html! { h1 { "Failed requests" } (list) })
             }
-            ["volumes"] => ("Volumes", lists::volumes(&view)),
+            ["volumes"] => {
+                let schedule = in_time(backup_schedule::inspect(&data.client)).await;
+                ("Volumes", volumes::page(&view, &schedule))
+            }
             ["events"] => ("Events", lists::events(&view)),
             ["services", name]
                 if let Some(service) = services.iter().find(|it| it.spec.name == *name) =>

@@ -24,7 +24,7 @@ pub(super) fn page(view: &View<'_>, history: &ReadHistoryResponse) -> Markup {
         (verdict(view, &lines))
         (stacks::section(view))
         section #services { h2 { "Services" } (service_table(view, &lines)) }
-        (chart::section(view, history))
+        (chart::section(view, history, "all programs on all hosts"))
         section {
             h2 { "Hosts" }
             div.hosts { @for column in hosts::columns(&lists.nodes, &lists.tasks, view.now) { (host(view, &column)) } }
@@ -105,21 +105,30 @@ fn verdict(view: &View<'_>, lines: &[ServiceLine]) -> Markup {
         }
         count => (Level::Bad, counted(count, "problem")),
     };
+    let (problems, changes): (Vec<_>, Vec<_>) = problems
+        .iter()
+        .partition(|problem| problem.level == Level::Bad);
     html! {
         section #verdict {
             h1.state.(class(level)) { (headline) }
             p.quiet { (summary(&view.data.lists)) }
-            @for problem in &problems {
-                div.card.problem.(class(colour(problem))) {
-                    @if problem.is_outage { strong { "Outage: " } }
-                    @if let Some(name) = &problem.service {
-                        a href={ "services/" (name) } { (name) } ": "
-                        (advice(problem.text.split_once(": ").map_or("", |(_, cause)| cause)))
-                    } @else { (advice(&problem.text)) }
-                    @if !problem.remedy.is_empty() { (steps(&problem.remedy)) }
-                }
+            // The headline counts exactly these boxes.
+            @for problem in problems { div.card.problem.(class(colour(problem))) { (description(problem)) } }
+            ul.changes aria-label="Changes to watch" hidden[changes.is_empty()] {
+                @for change in changes { li.state.busy { (description(change)) } }
             }
         }
+    }
+}
+
+fn description(problem: &Problem) -> Markup {
+    html! {
+        @if problem.is_outage { strong { "Outage: " } }
+        @if let Some(name) = &problem.service {
+            a href={ "services/" (name) } { (name) } ": "
+            (advice(problem.text.split_once(": ").map_or("", |(_, cause)| cause)))
+        } @else { (advice(&problem.text)) }
+        @if !problem.remedy.is_empty() { (steps(&problem.remedy)) }
     }
 }
 

@@ -1,12 +1,14 @@
 //! The frame of every page, and the parts that several pages have.
 
 use maud::{DOCTYPE, Markup, html};
-use swarmlet_core::model::{RestartCondition, ServiceSpec, Task, TaskState, Timestamp};
+use swarmlet_core::model::{
+    ContainerSpec, RestartCondition, Service, ServiceSpec, Task, TaskState, Timestamp,
+};
 use swarmlet_proto::v1;
 
 use super::feed::Data;
 use crate::output::usage::{self, cores, memory, or_dash};
-use crate::output::{ago, natural, title, without_digest};
+use crate::output::{ago, natural, title};
 use crate::top::events::{event_line, time};
 use crate::top::model::Level;
 use crate::top::{hosts, services};
@@ -97,11 +99,22 @@ impl View<'_> {
         ended.sort_by_key(|it| std::cmp::Reverse(it.status.at));
         let nodes = || lists.nodes.iter().map(|it| &it.node);
         let used = usage::rows(live.iter().copied(), nodes(), &lists.usage);
+        let has_old_tasks = |service: &&Service| {
+            let mut own = lists.tasks.iter().filter(|task| task.service == service.id);
+            own.any(|task| task.is_live() && task.is_member() && service.is_outdated(task))
+        };
+        let with_old_tasks = Vec::from_iter(
+            lists
+                .services
+                .iter()
+                .filter(has_old_tasks)
+                .map(|service| service.id.clone()),
+        );
         let rows = html! {
             @for task in live.iter().chain(ended.iter().take(ENDED_TASKS)) {
                 @let node = nodes().find(|it| task.node.as_ref() == Some(&it.id));
                 @let service = lists.services.iter().find(|service| service.id == task.service);
-                @let release = service.filter(|service| service.undecided_release().is_some());
+                @let changing = service.filter(|service| service.undecided_release().is_some() || with_old_tasks.contains(&service.id));
                 @for part in task.parts().take(if task.is_live() { usize::MAX } else { 1 }) {
                     tr.quiet[!task.is_live()] {
                         th {
@@ -109,7 +122,7 @@ impl View<'_> {
                             @if let Some(role) = service.and_then(|service| service.shown_role(task, node)) {
                                 " " span.chip { (role) }
                             }
-                            @if let Some(service) = release.filter(|_| task.is_live()) {
+                            @if let Some(service) = changing.filter(|_| task.is_live()) {
                                 " " span.chip { (if service.is_outdated(task) { "old" } else { "new" }) }
                             }
                         }
@@ -124,7 +137,7 @@ impl View<'_> {
                             @if let Some(error) = &task.status.error { small { (error) } }
                         }
                         td { @if let Some(node) = node { a href={ "hosts/" (node.id) } { (node.description.hostname) } } }
-                        td { @if let Some(container) = part.spec.container() { (without_digest(&container.image)) } }
+                        td { @if let Some(container) = part.spec.container() { (image(container)) } }
                         @if let Some(it) = used.iter().find(|it| it.id == task.id.as_str() && it.name == part.name()) {
                             td { (amount(it.nano_cpus, it.reservations.nano_cpus, it.limits.nano_cpus, cores)) }
                             td { (amount(it.memory_bytes, it.reservations.memory_bytes, it.limits.memory_bytes, memory)) }
@@ -146,6 +159,19 @@ impl View<'_> {
 fn has_crashed(service: &ServiceSpec, task: &Task) -> bool {
     let is_restarted = task.spec.restart.condition() == RestartCondition::Any;
     task.status.state == TaskState::Complete && is_restarted && !service.mode.is_job()
+}
+
+/// The versions of an image often share a tag, so its ID or its digest goes below the name.
+pub(super) fn image(container: &ContainerSpec) -> Markup {
+    let (name, digest) = container
+        .image
+        .split_once("@sha256:")
+        .unwrap_or((&container.image, ""));
+    html! {
+        (name)
+        @if let Some(content) = &container.stored_image { small { (content.id().short()) } }
+        @else if !digest.is_empty() { small { (format!("{digest:.12}")) } }
+    }
 }
 
 /// A table that scrolls in a narrow window.
@@ -200,5 +226,27 @@ fn amount(used: Option<u64>, reserved: u64, limit: u64, unit: fn(u64) -> String)
         (or_dash(used, unit))
         @if limit > 0 { span.quiet { " of " (unit(limit)) } (meter(used.unwrap_or(0), limit)) }
         @if reserved > 0 { small { (unit(reserved)) " reserved" } }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_image_shows_the_start_of_its_digest() {
+        let shown = |name: String| {
+            image(&ContainerSpec {
+                image: name,
+                ..ContainerSpec::default()
+            })
+            .into_string()
+        };
+        let digest = "0123456789abcdef".repeat(4);
+        assert_eq!(
+            shown(format!("web:latest@sha256:{digest}")),
+            "web:latest<small>0123456789ab</small>"
+        );
+        assert_eq!(shown("web:latest".to_owned()), "web:latest");
     }
 }

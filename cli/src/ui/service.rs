@@ -5,7 +5,7 @@ use swarmlet_core::model::{Release, Served, Service, TaskState};
 use swarmlet_proto::v1::{Event, ReadHistoryResponse};
 
 use super::chart;
-use super::parts::{View, state, steps, table};
+use super::parts::{View, image, state, steps, table};
 use super::requests::{self, FailedRequests};
 use super::stacks::{addresses, stack_of};
 use crate::output::without_digest;
@@ -49,7 +49,7 @@ pub(super) fn page(
             p { (addresses(service)) }
             @if let Some(release) = service.undecided_release() { (comparison(view, service, release)) }
         }
-        (chart::section(view, history))
+        (chart::section(view, history, "all tasks"))
         section #tasks { h2 { "Tasks" } (view.tasks(|it| it.service == service.id)) }
         section #requests hidden[failed.is_none()] { @if let Some(failed) = failed { h2 { "Failed requests" } (requests::list(view, failed)) } }
         // The script fills this section, and leaves it alone when it refreshes the others.
@@ -101,7 +101,7 @@ fn comparison(view: &View<'_>, service: &Service, release: &Release) -> Markup {
         @for (name, spec, tasks, served, restarts) in versions {
             tr {
                 th { (name) }
-                td { @if let Some(container) = spec.and_then(|it| it.task.container()) { (without_digest(&container.image)) } }
+                td { @if let Some(container) = spec.and_then(|it| it.task.container()) { (image(container)) } }
                 td { (tasks) }
                 td { (served.requests) }
                 td.bad[served.errors > 0] { (share(served.errors, served.requests)) }

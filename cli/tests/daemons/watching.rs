@@ -170,6 +170,38 @@ fn requests_and_use_of_all_hosts_reach_commands_metrics_and_the_page() {
         "services/web",
         "<figure class=\"card bad\"><figcaption><small>Errors",
     );
+    shows("requests", "<td>web.");
+    shows("", "CPU and memory of all programs on all hosts");
     cluster.kill_daemon(0);
     shows("", "It was read");
+}
+
+#[test]
+fn the_page_shows_backups_and_the_progress_of_an_update() {
+    let cluster = Cluster::with_workers(0);
+    let (_ui, url) = cluster.background(&["ui"]);
+    let (address, token) = url["http://".len()..].split_once('/').unwrap();
+    let shows = |path: &str, text: &str| {
+        wait_until(text, || {
+            let page = request(address, &format!("GET /{token}{path}"), address);
+            page.contains(text).then_some(()).ok_or(page)
+        });
+    };
+    shows("volumes", "Scheduled backups are off.");
+    let destination = tempfile::tempdir().unwrap();
+    let path = destination.path().join("backups");
+    cluster.typed(&format!(
+        "cluster update --backup-interval 6h --backup-to {}",
+        path.display()
+    ));
+    cluster.typed("cluster backups run");
+    shows("volumes", "<td>every 6h0m0s</td>");
+    std::fs::rename(&path, destination.path().join("moved")).unwrap();
+    std::fs::write(&path, "no directory").unwrap();
+    cluster.typed("cluster backups run --detach");
+    shows("volumes", "The last backup failed");
+    cluster.typed("service create --name=slow --replicas=2 /bin/sleep 600");
+    cluster.typed("service update -d --env-add A=1 --update-delay 1h slow");
+    shows("", r#"<li class="state busy"><a href="services/slow">"#);
+    shows("services/slow", r#"<span class="chip">old</span>"#);
 }
