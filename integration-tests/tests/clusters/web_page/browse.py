@@ -6,6 +6,7 @@ import math
 import os
 import pathlib
 import re
+import shlex
 import shutil
 import subprocess
 import sys
@@ -24,7 +25,7 @@ client = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 
 def swarmlet(line):
     environment = {**os.environ, "PROGRAM": (HERE / "shop.py").read_text()}
-    return subprocess.check_output([SWARMLET, *line.split()], cwd=HERE, env=environment, text=True)
+    return subprocess.check_output([SWARMLET, *shlex.split(line)], cwd=HERE, env=environment, text=True)
 
 
 @contextlib.contextmanager
@@ -87,8 +88,11 @@ def database(page):
     expect(page.locator("h1")).to_have_text("Everything is running")
     expect(page.locator("figure").first.locator("rect").nth(5)).to_be_attached()
     shoot(page, "overview")
-    page.set_viewport_size({"width": 1200, "height": 810})
-    page.screenshot(path=f"{SCREENSHOTS}/ui.png", caret="initial")
+    expect(page.locator(".heading", has_text="Load")).to_contain_text("memory of all programs on all hosts")
+    # Hosts outside the window are not drawn, and have only an estimated height.
+    page.set_viewport_size({"width": 1200, "height": 2000})
+    expect(page.locator(".problem, .changes li, .state.bad, .chip.bad, .chip.busy")).to_have_count(0)
+    page.locator("body").screenshot(path=f"{SCREENSHOTS}/ui.png", caret="initial")
 
 
 def failing_canary(page):
@@ -98,13 +102,19 @@ def failing_canary(page):
     expect(page.locator("#tasks .chip", has_text="new")).to_have_count(2)
     expect(page.locator("figure").first.locator(".mark")).to_have_count(1)
     shoot(page, "canary")
+    page.get_by_role("link", name="Overview").click()
+    expect(page.locator(".changes")).to_contain_text("shop_web: ")
+    expect(page.locator(".problem", has_text="shop_web: ")).to_have_count(0)
+    shoot(page, "progress")
+    page.locator("#services").get_by_role("link", name="shop_web").click()
     paths.append("/checkout")
     expect(page.locator("#verdict")).to_contain_text(re.compile("rolled-back.*the new version fails"))
     expect(page.locator("figure.bad")).to_contain_text("Errors")
     page.get_by_role("searchbox").fill("checkout 500")
     page.reload()
     expect(page.locator(".lines div:visible").first).to_contain_text("GET /checkout 500")
-    expect(page.locator("#requests tr", has_text="GET shop.test/checkout").first).to_contain_text("500")
+    failed = page.locator("#requests tr", has_text="GET shop.test/checkout").first
+    expect(failed).to_contain_text(re.compile(r"the task responded with 500.*shop_web\.\d"))
     expect(page.locator("#verdict").get_by_role("link", name="http://shop.test")).to_be_visible()
     expect(page.locator("figure .axis").first).to_contain_text(re.compile(r"\d\d:\d\d.*\d\d:\d\d"))
     shoot(page, "rolled-back")
@@ -121,6 +131,29 @@ def stack_and_crash(page):
     expect(page.locator("#tasks")).not_to_contain_text("complete")
     expect(page.locator(".events")).to_contain_text("Task quits.1 exited with code 0 on host")
     swarmlet("service rm quits")
+
+
+def backups(page):
+    page.get_by_role("link", name="Volumes").click()
+    expect(page.locator("#volumes")).to_contain_text("not included")
+    expect(page.locator("#backups")).to_contain_text("Scheduled backups are off")
+    with tempfile.TemporaryDirectory() as directory:
+        # A restore keeps no copy of an empty volume.
+        swarmlet("exec shop_db touch /data/old")
+        swarmlet(f"volume backup --dump 'echo rows' --load 'cat >/data/rows' shop_data {directory}/dump.backup")
+        swarmlet(f"volume restore --yes --allow-empty shop_data {directory}/dump.backup")
+        expect(page.locator("#copies tr", has_text="shop_data-before-")).to_contain_text("host2")
+        destination = pathlib.Path(directory, "sets")
+        swarmlet("service update --label-add swarmlet.backup.shop_data=live shop_db")
+        swarmlet(f"cluster update --backup-to {destination} --backup-interval 6h")
+        expect(page.locator("#volumes")).to_contain_text("every 6h")
+        expect(page.locator("#backups table")).to_contain_text("ago")
+        destination.rename(f"{directory}/moved")
+        destination.touch()
+        swarmlet("cluster backups run --detach")
+        expect(page.locator("#backups .problem")).to_contain_text("The last backup failed")
+        shoot(page, "backups")
+        swarmlet("cluster update --backup-to none")
 
 
 def lost_host(page):
@@ -144,7 +177,7 @@ with sync_playwright() as playwright:
         page.on("console", lambda message: faults.append(message.text))
         page.on("request", lambda request: request.url.startswith(url) or faults.append(request.url))
         page.goto(url)
-        for step in [scale_and_search, database, failing_canary, stack_and_crash, lost_host]:
+        for step in [scale_and_search, database, failing_canary, stack_and_crash, backups, lost_host]:
             step(page)
         assert not faults, faults
     expect(page.locator("#stale")).to_be_visible()
