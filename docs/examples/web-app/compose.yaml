@@ -34,7 +34,7 @@ services:
     environment:
       POSTGRES_PASSWORD_FILE: /run/secrets/password
     volumes: ["data:/var/lib/postgresql/data"]
-    healthcheck: {test: pg_isready -h localhost, interval: 2s, start_period: 60s}
+    healthcheck: {test: pg_isready -h localhost -U postgres, interval: 2s, start_period: 60s}
 
 jobs:
   cleanup:
