@@ -62,7 +62,7 @@ pub use observe::{
     condition, events, exec, findings, logs, notifications, selftest, usage, viewer,
 };
 pub use rollout::{
-    admission, defaults, deployment, difference, edit, plan, release, safe_rollback,
+    admission, defaults, deployment, difference, edit, placeholders, plan, release, safe_rollback,
     secret_variables, verdict,
 };
 pub use round::next_deadline;

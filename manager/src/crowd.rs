@@ -66,6 +66,7 @@ pub(crate) fn crowd(count: u32) -> State {
         restart: Default::default(),
         private_ports: false,
         relayed_targets: Vec::new(),
+        service_labels: Default::default(),
         moving: false,
         interruption: None,
         may_start_alone: None,

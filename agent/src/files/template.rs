@@ -1,6 +1,6 @@
 //! Fills in the secrets and configs that are templates.
 
-use swarmlet_core::model::{Content, FileKind, FilePart, FileReference, Part, Task, file_template};
+use swarmlet_core::model::{Content, FileKind, FilePart, FileReference, Task, file_template};
 
 use crate::runtime::placeholder::{expand, value};
 use crate::runtime::{RuntimeError, Scope};
@@ -35,10 +35,7 @@ pub(super) fn fill(
     let mut filled = Vec::new();
     for part in file_template(&content.0).map_err(|error| rejected(error.to_string()))? {
         match part {
-            FilePart::Plain(Part::Text(text)) => filled.extend(text.as_bytes()),
-            FilePart::Plain(Part::Placeholder(name)) => {
-                filled.extend(value(name, scope, task).as_bytes())
-            }
+            FilePart::Plain(part) => filled.extend(value(part, scope, task).as_bytes()),
             FilePart::Variable(name) => {
                 let content = |target: &str| find(files, FileKind::Secret, target);
                 if let Some(container) = task.spec.container() {

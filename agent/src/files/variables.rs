@@ -88,7 +88,7 @@ mod tests {
         Ok(parts
             .map(|part| match part {
                 Part::Text(text) => text,
-                Part::Placeholder(_) => "1".into(),
+                Part::Placeholder(_) | Part::Property(_) => "1".into(),
             })
             .collect())
     }

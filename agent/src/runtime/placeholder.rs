@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use swarmlet_core::model::{MAX_HOSTNAME, Mount, Part, Placeholder, Task, template};
+use swarmlet_core::model::{MAX_HOSTNAME, Mount, Part, Task, template};
 
 use super::{RuntimeError, Scope};
 
@@ -12,11 +12,10 @@ use super::{RuntimeError, Scope};
 /// [`RuntimeError::Rejected`] for a placeholder that is unknown or not closed.
 pub(crate) fn expand(text: &str, scope: &Scope, task: &Task) -> Result<String, RuntimeError> {
     let parts = template(text).map_err(|error| RuntimeError::Rejected(error.to_string()))?;
-    let value = |part| match part {
-        Part::Text(text) => text,
-        Part::Placeholder(placeholder) => Cow::Owned(value(placeholder, scope, task)),
-    };
-    Ok(parts.into_iter().map(value).collect())
+    Ok(parts
+        .into_iter()
+        .map(|part| value(part, scope, task))
+        .collect())
 }
 
 /// Replaces the placeholders in a host name.
@@ -60,8 +59,16 @@ pub(super) fn expand_mount(
     Ok(expanded)
 }
 
-pub(crate) fn value(placeholder: Placeholder, scope: &Scope, task: &Task) -> String {
-    placeholder.value(task, &scope.node, &scope.hostname)
+pub(crate) fn value<'a>(part: Part<'a>, scope: &Scope, task: &Task) -> Cow<'a, str> {
+    match part {
+        Part::Text(text) => text,
+        Part::Placeholder(placeholder) => {
+            placeholder.value(task, &scope.node, &scope.hostname).into()
+        }
+        Part::Property(property) => property
+            .value(&task.service_labels, std::env::consts::ARCH)
+            .into(),
+    }
 }
 
 #[cfg(test)]
@@ -119,5 +126,17 @@ mod tests {
     fn unknown_ones_are_refused() {
         check("{{.Task.Nmae}}", Err("unknown placeholder {{.Task.Nmae}}"));
         check("a{{.Task", Err("is not closed"));
+    }
+
+    #[test]
+    fn a_label_is_inserted_as_text() {
+        let task = fake::task(7, |task| {
+            task.service_labels = [("a".to_owned(), "{{.Task.ID}}".to_owned())].into()
+        });
+        let text = "{{.Service.Labels.a}}|{{index .Service.Labels `b`}}|{{.Node.Platform.OS}}";
+        assert_eq!(
+            expand(text, &fake::scope("/tasks"), &task).unwrap(),
+            "{{.Task.ID}}||linux"
+        );
     }
 }

@@ -65,6 +65,7 @@ pub(crate) fn task(id: u128, edit: impl FnOnce(&mut Task)) -> Task {
         restart: RestartHistory::default(),
         private_ports: false,
         relayed_targets: Vec::new(),
+        service_labels: Default::default(),
         moving: false,
         networks: Vec::new(),
         draining: None,

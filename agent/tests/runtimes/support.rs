@@ -40,6 +40,7 @@ pub(crate) fn with_container(id: u128, container: ContainerSpec) -> Task {
         restart: RestartHistory::default(),
         private_ports: false,
         relayed_targets: Vec::new(),
+        service_labels: Default::default(),
         moving: false,
         networks: Vec::new(),
         draining: None,

@@ -27,10 +27,10 @@ use ring::rand::SystemRandom;
 use swarmlet_compose::{Stack, is_of};
 use swarmlet_core::edit::Direction;
 use swarmlet_core::model::{
-    DeploymentId, MAX_SPEC_BYTES, NetworkSpec, Provenance, Service, ServiceId, ServiceSpec,
-    StackBuild,
+    DeploymentId, MAX_SPEC_BYTES, NetworkSpec, Property, Provenance, Service, ServiceId,
+    ServiceSpec, StackBuild,
 };
-use swarmlet_core::{data_warnings, deployment};
+use swarmlet_core::{data_warnings, deployment, placeholders};
 use swarmlet_proto::v1;
 use swarmlet_proto::v1::planned_change::Change;
 use swarmlet_proto::v1::update_service_request::Change as Asked;
@@ -183,8 +183,16 @@ impl<'a> Changes<'a> {
         }
         let files = Files::compare(stack, client).await?;
         let services = images::resolve(stack, built, &existing, args, client).await?;
-        let services = services.into_iter().map(|(spec, query)| {
+        // A leader of version 0.4 knows the placeholders for labels and platforms only as text.
+        let may_refuse_placeholders =
+            client.nodes().await?.iter().any(|(node, _)| {
+                node.manager.is_some() && node.description.schema < Property::SCHEMA
+            });
+        let services = services.into_iter().map(|(mut spec, query)| {
             let old = existing.get(&spec.name);
+            if let Some(old) = old.filter(|_| may_refuse_placeholders) {
+                placeholders::keep_texts(&old.spec, &mut spec);
+            }
             Put::new(spec, query, old, args)
         });
         let services: Vec<Put> = services.collect();

@@ -143,6 +143,7 @@ pub(crate) fn task(service: &Service, number: u128, slot: u32, state: TaskState)
         restart: RestartHistory::default(),
         private_ports: false,
         relayed_targets: Vec::new(),
+        service_labels: BTreeMap::new(),
         moving: false,
         networks: Vec::new(),
         draining: None,

@@ -222,6 +222,12 @@ pub(crate) fn read(item: &Item<'_>, project: &Project<'_>) -> (Service, Vec<(Str
     settings::read(item, &mut spec);
     deploy::pause_failed_rollback(item, &mut spec);
     health::clear_if_disabled(&mut spec);
+    if let Err(error) = spec.fill_mounts() {
+        item.entry("volumes")
+            .as_ref()
+            .unwrap_or(item)
+            .error(error.to_string());
+    }
     spec.normalize();
     spec.origins = origins_of_file(&spec);
     if !project.log.has_error_in(&item.path) {

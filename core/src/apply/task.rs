@@ -7,8 +7,8 @@ use super::{Change, Outcome, Rejection, failure, operation, release, volume};
 use crate::changed::Changed;
 use crate::command::NewTask;
 use crate::model::{
-    Draining, NodeId, NodeState, Operation, PortSpec, Service, Shared, Task, TaskId, TaskSpec,
-    TaskState, TaskStatus, Timestamp, Version,
+    Draining, NodeId, NodeState, Operation, PortSpec, Property, Service, Shared, Task, TaskId,
+    TaskSpec, TaskState, TaskStatus, Timestamp, Version,
 };
 use crate::rules::network::task_networks;
 use crate::rules::{self, placement, slot};
@@ -52,8 +52,30 @@ pub(super) fn create(state: &mut State, change: Change, new: &NewTask) -> Outcom
     if let Some(spec) = stable {
         copy_version(&mut task, &spec.task, &spec.ports, new.spec_version);
     }
+    if rules::is_in_force(state, Property::SCHEMA) && may_use_labels(state, &task.spec) {
+        let parent = service
+            .spec
+            .one_off
+            .as_ref()
+            .and_then(|job| state.service(&job.parent));
+        task.service_labels
+            .clone_from(&stable.unwrap_or(&parent.unwrap_or(service).spec).labels);
+    }
     state.put_task(Arc::new(task));
     Ok(vec![Changed::Task(new.id.clone())])
+}
+
+/// Other tasks get no labels, which would take memory in each of them. It parses nothing, because later releases may know
+/// more placeholders, and all managers must agree.
+fn may_use_labels(state: &State, spec: &TaskSpec) -> bool {
+    spec.containers.iter().any(|container| {
+        let mut texts = container.env.iter().chain(&container.settings.hostname);
+        let mut files = container
+            .files()
+            .filter_map(|(_, file)| state.file(file.id.as_ref()?));
+        texts.any(|text| text.contains(".Service.Labels"))
+            || files.any(|file| file.spec.is_template)
+    })
 }
 
 /// Creates a task from its service's specification, so that log entries do not repeat the specification.
@@ -85,6 +107,7 @@ fn made(service: &Service, new: &NewTask, change: Change) -> Task {
         restart: new.restart,
         private_ports: false,
         relayed_targets: Vec::new(),
+        service_labels: BTreeMap::new(),
         interruption: None,
         may_start_alone: None,
         primary_check: None,

@@ -367,8 +367,11 @@ impl Mount {
     /// Whether it is a volume that gets a record. One that is named after a task or a node does not.
     #[must_use]
     pub fn can_be_marked(&self) -> bool {
-        let varies =
-            |part: &Part<'_>| matches!(part, Part::Placeholder(it) if it.is_of_task_or_node());
+        let varies = |part: &Part<'_>| match part {
+            Part::Text(_) => false,
+            Part::Placeholder(placeholder) => placeholder.is_of_task_or_node(),
+            Part::Property(_) => true,
+        };
         is_local(self) && template(&self.source).is_ok_and(|parts| !parts.iter().any(varies))
     }
 }

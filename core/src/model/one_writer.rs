@@ -150,6 +150,8 @@ impl Task {
             Part::Placeholder(Placeholder::ServiceId) => self.service.to_string(),
             Part::Placeholder(Placeholder::ServiceName) => self.service_name.clone(),
             Part::Placeholder(_) => self.place(),
+            // Two nodes may have the same architecture.
+            Part::Property(property) => property.source(),
         });
         parts.collect()
     }

@@ -99,7 +99,7 @@ fn check_health(health: &HealthCheck) -> Result<(), InvalidSpec> {
 fn check_hostname(hostname: &str) -> Result<(), InvalidSpec> {
     let texts = parts(hostname)?.into_iter().filter_map(|part| match part {
         Part::Text(text) => Some(text),
-        Part::Placeholder(_) => None,
+        Part::Placeholder(_) | Part::Property(_) => None,
     });
     let text: String = texts.collect();
     if text.len() > MAX_HOSTNAME {

@@ -33,6 +33,9 @@ pub struct Task {
     pub service: ServiceId,
     /// The service's name, kept here because a container's name shows it.
     pub service_name: String,
+    /// The labels of its service at its creation, if a [placeholder](super::Property) may need them.
+    #[serde(skip)]
+    pub service_labels: BTreeMap<String, String>,
     /// Number of the replica, from 1. In global services, the number only says which tasks belong to the same
     /// node.
     pub slot: u32,

@@ -1,11 +1,12 @@
 //! Placeholders such as `{{.Task.Slot}}` in host names, environment variables and mounts.
 //!
-//! The syntax is that of Go's templates, which Docker Swarm uses, but functions are not supported. As in Go, a
+//! The syntax is that of Go's templates, which Docker Swarm uses, but the only function is `index`. As in Go, a
 //! literal `{{` is written as `{{"{{"}}`.
 
 use std::borrow::Cow;
 
 use super::id::NodeId;
+use super::property::Property;
 use super::task::Task;
 
 /// A value that the agent inserts for each task.
@@ -77,6 +78,8 @@ pub enum Part<'a> {
     Text(Cow<'a, str>),
     /// Replaced for each task.
     Placeholder(Placeholder),
+    /// Replaced with a label or the platform.
+    Property(Property<'a>),
 }
 
 /// The error for a text with an invalid placeholder.
@@ -105,7 +108,10 @@ pub enum InvalidTemplate {
 }
 
 fn known() -> String {
-    Placeholder::NAMES.map(|(name, _)| name).join(", ")
+    let names = Placeholder::NAMES.map(|(name, _)| name).join(", ");
+    format!(
+        "{names}, .Node.Platform.OS, .Node.Platform.Architecture, index .Service.Labels \"NAME\""
+    )
 }
 
 /// Splits a text into literal parts and placeholders.
@@ -146,6 +152,9 @@ pub(super) fn action<'a>(
     if name.starts_with("secret") {
         return Err(InvalidTemplate::Secret(text.to_owned()));
     }
+    if let Some(property) = Property::parse(name) {
+        return Ok((Part::Property(property), after));
+    }
     let known = Placeholder::NAMES.iter().find(|(known, _)| *known == name);
     let (_, placeholder) = known.ok_or_else(|| InvalidTemplate::Unknown {
         name: name.to_owned(),
@@ -184,6 +193,7 @@ mod tests {
         let shown = parts.iter().map(|part| match part {
             Part::Text(text) => text.to_string(),
             Part::Placeholder(placeholder) => format!("<{placeholder:?}>"),
+            Part::Property(property) => format!("<{property:?}>"),
         });
         Ok(shown.collect())
     }
@@ -192,6 +202,15 @@ mod tests {
     fn texts_are_split_at_placeholders() {
         for (text, expected) in [
             ("", ""),
+            (
+                r#"{{ index  .Service.Labels "a.b" }}{{index .Service.Labels `c`}}"#,
+                r#"<ServiceLabel("a.b")><ServiceLabel("c")>"#,
+            ),
+            ("{{.Service.Labels.tier}}", r#"<ServiceLabel("tier")>"#),
+            (
+                "{{.Node.Platform.OS}}/{{.Node.Platform.Architecture}}",
+                "<NodeOs>/<NodeArchitecture>",
+            ),
             ("plain }} {", "plain }} {"),
             (
                 "{{.Service.Name}}-{{ .Task.Slot }}!",
@@ -209,8 +228,19 @@ mod tests {
     fn a_mistake_names_what_there_is() {
         let unknown = "unknown placeholder {{json .}} in \"F={{json .}}\": expected one of \
                        .Service.ID, .Service.Name, .Node.ID, .Node.Hostname, .Task.ID, .Task.Name, \
-                       .Task.Slot, or {{\"{{\"}} for a literal {{";
+                       .Task.Slot, .Node.Platform.OS, .Node.Platform.Architecture, \
+                       index .Service.Labels \"NAME\", or {{\"{{\"}} for a literal {{";
         assert_eq!(shown("F={{json .}}"), Err(unknown.to_owned()));
+        for text in [
+            "{{.Service.Labels}}",
+            "{{.Service.Labels.a.b}}",
+            r#"{{index .Service.Labels "a" | upper}}"#,
+        ] {
+            assert!(
+                shown(text).unwrap_err().starts_with("unknown placeholder"),
+                "{text}"
+            );
+        }
         for text in ["a{{.Task", "{{\"a}}", "{{`a`", "{{\"a\" b}}", "{{\"a\\"] {
             let error = shown(text).unwrap_err();
             assert!(error.contains("is not closed"), "{text}: {error}");

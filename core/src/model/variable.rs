@@ -32,6 +32,7 @@ impl VariablePart<'_> {
         match self {
             Self::Plain(Part::Text(text)) => text.replace('{', r#"{{"{"}}"#),
             Self::Plain(Part::Placeholder(it)) => format!("{{{{{}}}}}", it.name()),
+            Self::Plain(Part::Property(property)) => property.source(),
             Self::Secret { name, is_for_url } => {
                 let filter = if *is_for_url { " | urlquery" } else { "" };
                 format!("{{{{secret {name:?}{filter}}}}}")
@@ -108,5 +109,15 @@ impl ServiceSpec {
             .filter_map(|step| Some((self.task.container()?, &step.env)));
         own.chain(steps)
             .flat_map(|(container, env)| env.iter().map(move |entry| (container, entry)))
+    }
+
+    /// The variables of its containers and steps, for changes.
+    pub(crate) fn variables_mut(&mut self) -> impl Iterator<Item = &mut String> {
+        let own = self
+            .task
+            .containers
+            .iter_mut()
+            .flat_map(|container| &mut container.env);
+        own.chain(self.pre_start.iter_mut().flat_map(|step| &mut step.env))
     }
 }

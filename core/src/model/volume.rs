@@ -148,6 +148,7 @@ impl Service {
             Part::Placeholder(Placeholder::ServiceId) => self.id.to_string(),
             Part::Placeholder(Placeholder::ServiceName) => self.spec.name.clone(),
             Part::Placeholder(_) => slot.to_string(),
+            Part::Property(property) => property.source(),
         });
         parts.collect()
     }
@@ -205,6 +206,7 @@ fn names(
         let parts = parts.map(|part| match part {
             Part::Text(text) => Some(text.into_owned()),
             Part::Placeholder(placeholder) => value(placeholder),
+            Part::Property(_) => None,
         });
         parts.collect()
     };

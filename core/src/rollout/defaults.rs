@@ -22,7 +22,7 @@
 //! | a manager still runs version 0.1.0 | those of 0.1.0, until the first change after its upgrade |
 //! | a worker still runs version 0.1.0 | it ignores the value, and starts containers as before |
 
-use crate::model::{OneOffCommand, Service, ServiceSpec, TaskSpec};
+use crate::model::{ContainerSpec, OneOffCommand, Service, ServiceSpec, TaskSpec};
 use crate::rules::{self, defaults::keep};
 use crate::state::State;
 
@@ -39,6 +39,32 @@ pub fn choose_step_users(state: &State, before: Option<&ServiceSpec>, spec: &mut
     for step in spec.pre_start.iter_mut().filter(|step| inherits(step)) {
         step.user = Some(String::new());
     }
+}
+
+/// A new specification as `apply` will compare it with the tasks of its service. `new_files` are the secrets and configs
+/// that change with it.
+pub(crate) fn as_applied(
+    state: &State,
+    service: &Service,
+    spec: &ServiceSpec,
+    new_files: &[String],
+) -> ServiceSpec {
+    // A file without a version differs from that of every task, and only `apply` adds the versions.
+    let mut spec = spec.clone();
+    for (kind, file) in spec
+        .task
+        .containers
+        .iter_mut()
+        .flat_map(ContainerSpec::files_mut)
+    {
+        if file.id.is_none() && !new_files.contains(&file.name) {
+            file.id = state
+                .file_named(kind, &file.name)
+                .map(|current| current.id.clone());
+        }
+    }
+    keep(&mut spec, &service.spec.task, &service.spec.ports);
+    spec
 }
 
 /// Sets the defaults of a specification that a client asks for. `service` is the service that it changes.

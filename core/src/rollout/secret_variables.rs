@@ -33,9 +33,10 @@ pub(crate) fn admit(spec: &ServiceSpec) -> Result<(), InvalidSpec> {
 
 /// Keeps the variables as text that were deployed as text. Version 0.2 read `{{secret "NAME"}}` in a Compose file so.
 pub fn keep_texts(before: &ServiceSpec, spec: &mut ServiceSpec) {
-    let own = spec.task.containers.iter_mut().flat_map(|it| &mut it.env);
-    let all = own.chain(spec.pre_start.iter_mut().flat_map(|it| &mut it.env));
-    for entry in all.filter(|entry| secrets_in(entry).next().is_some()) {
+    for entry in spec
+        .variables_mut()
+        .filter(|entry| secrets_in(entry).next().is_some())
+    {
         let was = |text: &String| before.variables().any(|(_, old)| old == text);
         let text = escape_braces(entry);
         if was(&text) && !was(entry) {

@@ -1,8 +1,8 @@
 //! The list of features that wait for an upgrade.
 
 use super::{
-    Asked, DEPLOYMENTS, FACTS, Feature, LIVE_BACKUPS, LOCAL_PATHS, ORIGINS, PORT_HISTORY, RECOVERY,
-    RESTORES, SIDECAR_VOLUMES, VOLUME_FILES,
+    Asked, DEPLOYMENTS, FACTS, Feature, LIVE_BACKUPS, LOCAL_PATHS, ORIGINS, PORT_HISTORY,
+    PROPERTIES, RECOVERY, RESTORES, SIDECAR_VOLUMES, VOLUME_FILES,
 };
 use crate::command::Command;
 use crate::model::{DiskUser, Forward, LbPolicy, ProblemKind};
@@ -11,6 +11,7 @@ use crate::model::{DiskUser, Forward, LbPolicy, ProblemKind};
 /// also adds an entry here, whether users ask for it or nodes report it. A row of the table of settings needs none.
 pub const FEATURES: &[Feature] = &[
     LIVE_BACKUPS,
+    PROPERTIES,
     Feature {
         name: "`cluster update --metrics-allow`",
         schema: 5,

@@ -288,6 +288,17 @@ const LIVE_BACKUPS: Feature = Feature {
     },
 };
 
+const PROPERTIES: Feature = Feature {
+    name: "a placeholder for a label or a platform",
+    schema: crate::model::Property::SCHEMA,
+    is_used: |asked| matches!(asked, Asked::Service(spec) if spec.properties().next().is_some()),
+};
+
+/// Checks whether every node fills in labels and platforms.
+pub(crate) fn check_properties(state: &State) -> Result<(), NotYet> {
+    check_nodes(state, Gate::Feature(PROPERTIES))
+}
+
 /// Whether the log may say which data and which backup a volume has, and may contain loads and verifications.
 #[must_use]
 pub fn tracks_data(state: &State) -> bool {
@@ -347,6 +358,10 @@ fn check_gate(state: &State, gate: Gate, asked: Asked<'_>) -> Result<(), NotYet>
     if !gate.is_used(asked) || gate.is_in_use(state) {
         return Ok(());
     }
+    check_nodes(state, gate)
+}
+
+fn check_nodes(state: &State, gate: Gate) -> Result<(), NotYet> {
     let schema = state.cluster().map_or(0, |cluster| cluster.schema);
     let counts = |node: &&Node| node.status.state != NodeState::Down || node.manager.is_some();
     let behind: Vec<String> = state

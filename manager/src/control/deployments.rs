@@ -193,6 +193,8 @@ impl ControlService {
         if let Request::CreateFile(request) = request {
             let kind = files::kind(request.kind())?;
             let spec = files::complete(kind, request.spec).await?;
+            swarmlet_core::placeholders::admit_file(state, &spec)
+                .map_err(|error| status::of_feature(&error))?;
             let id = FileId::from_random(random.next_u128());
             return Ok(StackChange::PutFile { id, kind, spec });
         }

@@ -4,8 +4,8 @@ use tonic::Status;
 
 use swarmlet_core::command::Command;
 use swarmlet_core::model::{AwsSecret, Content, FileId, FileKind, FileSpec, StoredFile, Version};
-use swarmlet_core::plan;
 use swarmlet_core::state::State;
+use swarmlet_core::{placeholders, plan};
 use swarmlet_proto::v1;
 
 use super::{ControlService, required, resolve};
@@ -20,6 +20,7 @@ impl ControlService {
         let kind = kind(request.kind())?;
         let spec = complete(kind, request.spec).await?;
         let state = self.current().await?;
+        placeholders::admit_file(&state, &spec).map_err(|error| status::of_feature(&error))?;
         // Nothing is written for an equal content, because a stack has many files, and most deployments change none.
         let current = state.file_named(kind, &spec.name);
         let same = current.filter(|file| file.spec.has_content_of(&spec));

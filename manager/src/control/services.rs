@@ -10,7 +10,7 @@ use swarmlet_core::model::{
 };
 use swarmlet_core::schema::{self, Asked, Feature};
 use swarmlet_core::state::State;
-use swarmlet_core::{defaults, images, secret_variables};
+use swarmlet_core::{defaults, images, placeholders, secret_variables};
 use swarmlet_proto::convert::pack_tasks;
 use swarmlet_proto::v1;
 use swarmlet_proto::v1::update_service_request::Change;
@@ -30,6 +30,7 @@ pub(super) fn changed(
             keep_credentials(before, &mut spec);
             edit::keep_autoscaling(before, &mut spec);
             secret_variables::keep_texts(before, &mut spec);
+            placeholders::keep_texts(before, &mut spec);
             spec
         }
         Change::Edit(edit) => {
@@ -80,6 +81,9 @@ pub(super) fn validated(
             spec.name
         )));
     }
+    spec.fill_mounts()
+        .map_err(|error| status::of_spec(&error))?;
+    placeholders::protect_escapes(state, before, &mut spec);
     defaults::choose_step_users(state, before, &mut spec);
     schema::drop_early_origins(state, &mut spec);
     schema::drop_early_dependencies(state, &mut spec);

@@ -8,8 +8,9 @@ use swarmlet_core::model::{Service, ServiceSpec};
 use swarmlet_core::private_ports;
 use swarmlet_core::state::State;
 use swarmlet_core::{anonymous_data, untied_writers};
-use swarmlet_core::{aws_roles, data_warnings, hosts, release, secret_variables};
+use swarmlet_core::{aws_roles, data_warnings, hosts, placeholders, release, secret_variables};
 use swarmlet_proto::v1;
+use swarmlet_proto::v1::update_service_request::Change;
 use tokio::time::timeout;
 use tonic::{Code, Status};
 
@@ -83,6 +84,11 @@ impl ControlService {
         let mut spec = services::changed(state, self.features, &service.spec, change)?;
         images.set(&mut spec);
         private_ports::replace_tasks(state, service, &mut spec);
+        let sent = match change {
+            Change::Spec(sent) => Some(ServiceSpec::try_from(sent.clone())?),
+            Change::Edit(_) | Change::Replicas(_) => None,
+        };
+        placeholders::fill_kept_texts(state, service, sent.as_ref(), &mut spec);
         defaults::choose(state, Some(service), &mut spec);
         if !request.allow_data_loss {
             keep_data(state, &spec, &[])?;
@@ -148,6 +154,7 @@ pub(super) fn warnings(state: &State, spec: &ServiceSpec) -> Vec<String> {
     warnings.extend(untied_writers::of_spec(state, spec));
     warnings.extend(release::unseen_statuses(state, spec));
     warnings.extend(secret_variables::warnings(spec));
+    warnings.extend(placeholders::warnings(spec));
     warnings.extend(hosts::warning(state, spec));
     // The client reports those of a Compose file, with their positions.
     if !spec

@@ -134,8 +134,9 @@ const LATER: &[(u32, &Path)] = &[
     (3, &[120, 4, 481]),
     // tasks.private_ports. It has no feature: `apply` sets it only once schema 2 is in use.
     (2, &[5, 120]),
-    // tasks.relayed_targets, which `apply` sets in the same way
+    // tasks.relayed_targets and service_labels, which `apply` sets in the same way
     (5, &[5, 670]),
+    (5, &[5, 680]),
     // cluster.spec.metrics_allow
     (5, &[2, 4, 670]),
     // certificates.prefers_http and order.key_authorization

@@ -45,6 +45,7 @@ pub fn without_spec(task: &Task) -> v1::Task {
         version: task.version.0,
         service_id: task.service.to_string(),
         service_name: task.service_name.clone(),
+        service_labels: task.service_labels.clone(),
         slot: task.slot,
         node_id: task.node.as_ref().map(ToString::to_string),
         spec: None,
@@ -81,6 +82,7 @@ pub fn with_spec(message: v1::Task, spec: Shared<TaskSpec>) -> Result<Task, Malf
         version: Version(message.version),
         service: id("service_id", &message.service_id, ServiceId::parse)?,
         service_name: message.service_name,
+        service_labels: message.service_labels,
         slot: message.slot,
         home: home
             .map(|text| id("home_node_id", text, NodeId::parse))

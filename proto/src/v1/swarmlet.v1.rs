@@ -3517,6 +3517,12 @@ pub struct Task {
     pub private_ports: bool,
     #[prost(uint32, repeated, tag = "670")]
     pub relayed_targets: ::prost::alloc::vec::Vec<u32>,
+    /// The labels of its service at its creation, if a placeholder may need them.
+    #[prost(btree_map = "string, string", tag = "680")]
+    pub service_labels: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
     /// By the name of the volume.
     #[prost(btree_map = "string, string", tag = "100")]
     pub volume_identities: ::prost::alloc::collections::BTreeMap<

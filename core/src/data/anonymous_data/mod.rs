@@ -20,7 +20,7 @@ use crate::model::{
     ContainerSpec, InvalidSpec, Mount, MountKind, NAMESPACE_LABEL, Node, NodeState, Service,
     ServiceSpec, Task, TaskSpec, printable,
 };
-use crate::rules::{constraint::all_hold, defaults};
+use crate::rules::constraint::all_hold;
 use crate::state::State;
 
 /// An anonymous volume with data, in a running task.
@@ -145,21 +145,7 @@ pub fn admit_with_files(
     if all.is_empty() {
         return Ok(());
     }
-    // A file without a version differs from that of every task, and only `apply` adds the versions.
-    let mut spec = spec.clone();
-    for (kind, file) in spec
-        .task
-        .containers
-        .iter_mut()
-        .flat_map(ContainerSpec::files_mut)
-    {
-        if file.id.is_none() && !new_files.contains(&file.name) {
-            file.id = state
-                .file_named(kind, &file.name)
-                .map(|current| current.id.clone());
-        }
-    }
-    defaults::keep(&mut spec, &service.spec.task, &service.spec.ports);
+    let spec = crate::defaults::as_applied(state, service, spec, new_files);
     let replicas = spec.mode.replicas();
     let shrinks = replicas < service.spec.mode.replicas();
     let ends = |task: &Task| {

@@ -240,7 +240,7 @@ fn is_named(service: &Service, source: &str, name: &str) -> bool {
                 let after = rest.trim_start_matches(|c: char| c.is_ascii_digit());
                 (after.len() < rest.len()).then_some(after)
             }
-            Part::Placeholder(_) => None,
+            Part::Placeholder(_) | Part::Property(_) => None,
         });
     }
     rest == Some("")

@@ -96,6 +96,9 @@ fn names_on(state: &State, spec: &ServiceSpec, source: &str, node: &Node) -> BTr
     let name = |slot: u32| -> Option<String> {
         let value = |part: &Part<'_>| match part {
             Part::Text(text) => Some(text.to_string()),
+            Part::Property(property) => {
+                Some(property.value(&spec.labels, &node.description.platform.arch))
+            }
             Part::Placeholder(placeholder) => match placeholder {
                 Placeholder::ServiceName => Some(spec.name.clone()),
                 Placeholder::ServiceId => Some(state.service_named(&spec.name)?.id.to_string()),

@@ -74,6 +74,9 @@ fn expand(text: &str, task: &Task, node: &Node) -> Option<String> {
     let parts = template(text).ok()?.into_iter().map(|part| match part {
         Part::Text(text) => text,
         Part::Placeholder(placeholder) => Cow::Owned(placeholder.value(task, &node.id, hostname)),
+        Part::Property(property) => {
+            Cow::Owned(property.value(&task.service_labels, &node.description.platform.arch))
+        }
     });
     Some(parts.collect())
 }

@@ -360,6 +360,9 @@ pub(crate) fn task() -> impl Strategy<Value = Task> {
             status,
             restart,
             private_ports: slot % 2 == 0,
+            service_labels: (0..slot % 3)
+                .map(|number| (number.to_string(), slot.to_string()))
+                .collect(),
             relayed_targets: Vec::from_iter((slot % 3 == 0).then_some(slot as u16)),
             moving,
             draining,

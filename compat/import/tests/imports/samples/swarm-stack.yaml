@@ -16,7 +16,6 @@ services:
     image: nginx:1.27@sha256:1111111111111111111111111111111111111111111111111111111111111111
     environment:
       SLOT: "{{.Task.Slot}}"
-      # WARNING: OS has a template that swarmlet does not fill in, so it stays text: write its value
       OS: "{{.Node.Platform.OS}}"
       HASH: "$$2y$$05$$abc"
       DEBUG: "no"
