@@ -61,6 +61,7 @@ pub(crate) fn read(service: &Item<'_>, project: &Project<'_>) -> Vec<String> {
             let error = encoding::refusal(&format!("variable {name}"));
             field.as_ref().unwrap_or(service).error(error);
         }
+        warn_about_placeholders(service, &name, &value);
         format!("{name}={}", literal(value))
     };
     // A name without a value removes the variable of the image.
@@ -79,6 +80,26 @@ fn warn_about_number(entry: &Item<'_>) {
         entry.warn(format!(
             "swarmlet keeps {text} as written, but Docker converts unquoted numbers and dates: write \"{text}\" to get \
              the same value in both"
+        ));
+    }
+}
+
+/// Warns if a value stays text although it seems to be meant for Docker Swarm. It may be secret, so it is not quoted.
+fn warn_about_placeholders(service: &Item<'_>, name: &str, value: &str) {
+    let mut actions = value
+        .split("{{")
+        .skip(1)
+        .filter_map(|rest| rest.split("}}").next());
+    let is_of_swarm = |action: &str| {
+        let mut words = action.split(|c: char| !c.is_alphanumeric() && c != '.');
+        words.any(|word| matches!(word.split('.').nth(1), Some("Service" | "Node" | "Task")))
+    };
+    if actions.any(is_of_swarm) && variable(value).is_err() {
+        let field = service.entry("environment").or(service.entry("env_file"));
+        field.as_ref().unwrap_or(service).warn(format!(
+            "variable {name} has a template that swarmlet does not fill in, so its whole value stays text: use only \
+             plain placeholders, such as {{{{.Task.Slot}}}} or {{{{index .Service.Labels \"NAME\"}}}}, or write \
+             {{{{\"{{{{\"}}}} for a literal {{{{"
         ));
     }
 }
