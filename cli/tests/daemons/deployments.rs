@@ -3,6 +3,7 @@
 mod failed_requests;
 mod history;
 mod interruptions;
+mod placeholders;
 mod releases;
 
 use std::fs;

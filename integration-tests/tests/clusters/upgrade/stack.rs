@@ -56,8 +56,14 @@ secrets:
   staff: {file: ./staff.txt}
 "#;
 
-/// A further service for [`SINCE_FORMAT_4`], with what version 0.4.0 brought.
+/// Further services for [`SINCE_FORMAT_4`], with what version 0.4.0 brought.
 const SINCE_FORMAT_5: &str = r#"services:
+  labelled:
+    image: busybox
+    command: [sleep, "3600"]
+    stop_grace_period: 1s
+    secrets: [password]
+    environment: {STACK: '{{index .Service.Labels "com.docker.stack.namespace"}}'}
   zoned:
     image: whoami
     pull_policy: missing
@@ -79,7 +85,14 @@ pub(super) fn from_format_4(cluster: &Cluster, old: &Path, new: &Path) -> Result
 pub(super) fn from_format_5(cluster: &Cluster, old: &Path, new: &Path) -> Result<()> {
     let newest = SINCE_FORMAT_4.replace("services:", SINCE_FORMAT_5);
     runs_nothing_again(cluster, old, new, &newest)?;
-    check_format_4(cluster, new)
+    check_format_4(cluster, new)?;
+    // Version 0.4.0 has deployed the placeholder as text.
+    let first = &cluster.hosts[0];
+    let variables = || run(first, new, "exec shop_labelled /busybox env");
+    assert!(variables()?.contains("STACK={{index .Service.Labels"));
+    run(first, new, "service update --force shop_labelled")?;
+    assert!(variables()?.contains("STACK=shop\n"));
+    Ok(())
 }
 
 fn check_format_4(cluster: &Cluster, new: &Path) -> Result<()> {
