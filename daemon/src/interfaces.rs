@@ -1,11 +1,11 @@
 //! The addresses of this machine's interfaces.
 
 use std::fs;
-use std::io::ErrorKind;
-use std::net::{IpAddr, Ipv6Addr, UdpSocket};
+use std::net::{IpAddr, Ipv6Addr};
 
 use nix::ifaddrs::{InterfaceAddress, getifaddrs};
 use swarmlet_core::model::Cidr;
+pub use swarmlet_proto::own_address::is_own;
 
 /// `IFA_F_TEMPORARY` of linux/if_addr.h. The kernel replaces such an address within a day.
 const TEMPORARY: u32 = 1;
@@ -50,12 +50,6 @@ pub(crate) fn all() -> Vec<Local> {
     first.chain(table.lines().filter_map(ipv6)).collect()
 }
 
-/// Whether an interface of this machine has the address.
-pub fn is_own(ip: IpAddr) -> bool {
-    let bound = UdpSocket::bind((ip, 0));
-    !bound.is_err_and(|error| error.kind() == ErrorKind::AddrNotAvailable)
-}
-
 fn ipv4(found: InterfaceAddress) -> Option<Local> {
     let address = found.address?.as_sockaddr_in()?.ip();
     let mask = found.netmask?.as_sockaddr_in()?.ip();
@@ -97,5 +91,18 @@ mod tests {
                      fe800000000000000000000000000001 04 40 20 80   eth0";
         let found = Vec::from_iter(table.lines().filter_map(ipv6));
         assert_eq!(found, parse("eth0=fd00::2/64"));
+    }
+
+    #[test]
+    fn as_root_an_address_that_can_only_be_bound_is_not_own() {
+        use swarmlet_test_support::isolated::{isolated, run};
+        isolated(|| {
+            run("sysctl net.ipv4.ip_nonlocal_bind=1 net.ipv6.ip_nonlocal_bind=1");
+            for address in ["192.0.2.1", "2001:db8::1"] {
+                assert!(!is_own(address.parse().unwrap()), "{address}");
+                run(&format!("ip address add {address} dev lo"));
+                assert!(is_own(address.parse().unwrap()), "{address}");
+            }
+        });
     }
 }

@@ -34,6 +34,7 @@ pub mod fixtures;
 pub mod format;
 pub mod identity;
 pub mod node_removal;
+pub mod own_address;
 mod redacted;
 pub mod rpc;
 pub mod server_certificate;

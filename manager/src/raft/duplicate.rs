@@ -10,6 +10,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use openraft::RaftState;
+use swarmlet_proto::own_address::is_own;
 use tokio::time::Instant;
 
 use super::batch::from_fatal;
@@ -39,7 +40,7 @@ pub(crate) async fn check(
     };
     let known = raft.with_raft_state(own).await;
     let known = known.map_err(|fatal| RaftError::Failed(from_fatal(fatal).to_string()))?;
-    let Some(peer) = known.filter(|peer| !is_local(peer.address.ip())) else {
+    let Some(peer) = known.filter(|peer| !is_own(peer.address.ip())) else {
         return Ok(());
     };
     let client = network.client(raft_id, &peer);
@@ -53,11 +54,6 @@ pub(crate) async fn check(
         }),
         Err(_) => Ok(()),
     }
-}
-
-/// Whether an address belongs to this host.
-fn is_local(ip: IpAddr) -> bool {
-    UdpSocket::bind((ip, 0)).is_ok()
 }
 
 /// Returns this host's source address for connections to another address. Sends nothing.

@@ -7,6 +7,7 @@ use std::time::Duration;
 use swarmlet_core::model::Closed;
 use swarmlet_daemon::resolve::resolve;
 use swarmlet_proto::clock::now;
+use swarmlet_proto::own_address::is_own;
 use swarmlet_proto::token::JoinToken;
 use swarmlet_proto::transport::{JoinError, pinned_channel};
 use swarmlet_proto::v1;
@@ -203,13 +204,12 @@ impl Listening {
             // If the address belongs to another device, either a router translates it to this
             // host, or it is wrong and the manager finds the port closed. In both cases, listen
             // on the daemon's own address.
-            let listener = match TcpListener::bind((own.ip(), number)).await {
-                Err(error) if error.kind() == ErrorKind::AddrNotAvailable => {
-                    TcpListener::bind((stored.listen.ip(), number)).await
-                }
-                bound => bound,
+            let ip = if is_own(own.ip()) {
+                own.ip()
+            } else {
+                stored.listen.ip()
             };
-            if let Ok(listener) = listener {
+            if let Ok(listener) = TcpListener::bind((ip, number)).await {
                 let range = format!("{first}-{last}");
                 listening.add("task ports from outside", range, number, Some(listener));
                 break;
