@@ -148,7 +148,9 @@ install_deb() {
 		apt_get update
 		# Ubuntu only suggests buildx, and Debian 12 has BuildKit without it.
 		buildx=$(apt-cache pkgnames docker-buildx | grep -x docker-buildx) || buildx=
-		apt_get install docker.io ${buildx:+"$buildx"}
+		# Debian only recommends these, and some providers turn recommended packages off.
+		client=$(apt-cache pkgnames docker-cli | grep -x docker-cli) || client=
+		apt_get install docker.io apparmor ca-certificates ${buildx:+"$buildx"} ${client:+"$client"}
 	fi
 }
 

@@ -64,8 +64,11 @@ engine() {
     amzn*) unlocked dnf install --assumeyes docker ;;
     *)
         unlocked apt-get --yes --quiet update || return
+        # Some providers turn recommended packages off. Not every system has the last two.
         buildx=$(apt-cache pkgnames docker-buildx | grep -x docker-buildx) || buildx=
-        unlocked apt-get --yes --quiet -o DPkg::Options::=--force-confold install docker.io ${buildx:+"$buildx"}
+        client=$(apt-cache pkgnames docker-cli | grep -x docker-cli) || client=
+        set -- docker.io apparmor ca-certificates ${buildx:+"$buildx"} ${client:+"$client"}
+        unlocked apt-get --yes --quiet -o DPkg::Options::=--force-confold install "$@"
         ;;
     esac || return
     [ ! -d /run/systemd/system ] || systemctl --quiet enable --now docker

@@ -51,7 +51,7 @@ const WITHOUT_DOCKER: &str = r#"
     mount --bind /run/absent.sock /run/docker.sock
     rm -f $(which -a dockerd)
     cd /usr/local/sbin
-    printf '#!/bin/sh\ncase "$*" in *"install docker.io"*) umount /run/docker.sock; esac\n' >apt-get
+    printf '#!/bin/sh\ncase "$*" in *"install docker.io apparmor ca-certificates"*) umount /run/docker.sock; esac\n' >apt-get
     printf '#!/bin/sh\ncase "$*" in *"--now docker") ;; *) exec /usr/bin/systemctl "$@"; esac\n' >systemctl
     chmod 755 apt-get systemctl
 "#;

@@ -120,7 +120,7 @@ fn debian(machine: &Machine) -> Result<()> {
     wait_until(SOON, "the lock of the package lists", || {
         machine.done("test -e /tmp/locked").map(Some)
     })?;
-    a_host_gets_a_package(machine, "install docker.io")?;
+    a_host_gets_a_package(machine, "install docker.io apparmor ca-certificates.*")?;
     machine.done("test -e /tmp/locked-out")?;
     refused(machine, &install("1.0.0", ""), "downgraded")?;
     machine.done("dpkg --purge swarmlet").map(drop)
