@@ -98,7 +98,7 @@ pub(super) fn explain(host: &SshHost, code: Option<i32>, said: &str) -> Failure 
     } else if code == Some(SSH_FAILED) || code.is_none() {
         (
             last.unwrap_or("ssh exited without a message"),
-            format!("check the address and the host's SSH server (`{login}`)"),
+            connection_remedy(&login, said),
         )
     } else {
         (
@@ -107,6 +107,17 @@ pub(super) fn explain(host: &SshHost, code: Option<i32>, said: &str) -> Failure 
         )
     };
     Failure::new(reason.trim_end_matches('.'), remedy)
+}
+
+/// `ufw limit ssh` refuses the sixth connection within 30 s, and each command opens a new one.
+fn connection_remedy(login: &str, said: &str) -> String {
+    let check = format!("check the address and the host's SSH server (`{login}`)");
+    if !said.contains("Connection refused") {
+        return check;
+    }
+    format!(
+        "{check}; if a firewall limits new connections (ufw limit), wait 30 s, and set ControlMaster in ~/.ssh/config"
+    )
 }
 
 #[cfg(test)]
@@ -123,7 +134,8 @@ mod tests {
             255,
             "ssh: connect to host h port 22: Connection refused\r\n",
             "connect to host h port 22: Connection refused: check the address and the host's SSH server \
-             (`ssh -p 22 dev@h`)",
+             (`ssh -p 22 dev@h`); if a firewall limits new connections (ufw limit), wait 30 s, and set ControlMaster in \
+             ~/.ssh/config",
         );
         check(
             255,
