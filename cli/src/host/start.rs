@@ -53,7 +53,8 @@ pub(crate) async fn ensure(socket: &Path, flags: &DaemonFlags) -> Result<(Client
         Err(ClientError::NoDaemon(_)) => {}
         Err(error) => return Err(error.into()),
     }
-    if systemd_has_unit() {
+    // The unit's daemon would never answer on another socket, such as one of the demo.
+    if systemd_has_unit() && super::leave::installed_data_dir(socket).is_some() {
         // systemd starts the daemon without the flags and the environment of this command.
         for line in settings::keep(&flags.to_environment())? {
             eprintln!("Wrote {line} to {}.", settings::PATH);

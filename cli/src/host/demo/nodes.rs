@@ -76,6 +76,12 @@ impl Nodes {
     fn command(&self, node: usize, args: &[&str]) -> Command {
         let mut command = Command::new(&self.program);
         let ip = self.ip(node);
+        // The user's settings are for a real cluster.
+        for (name, _) in std::env::vars_os() {
+            if name.as_encoded_bytes().starts_with(b"SWARMLET_") && name != "SWARMLET_LOG" {
+                command.env_remove(name);
+            }
+        }
         command
             .args(args)
             .env("SWARMLET_SOCKET", self.socket(node))
@@ -88,6 +94,8 @@ impl Nodes {
             .env("SWARMLET_HTTP_ADDR", format!("{ip}:{}", self.http_port))
             .env("SWARMLET_INGRESS_ADDR", ip.to_string())
             .env("SWARMLET_RUNTIME", self.runtime)
+            // On EC2, all three nodes would be the same instance.
+            .env("AWS_EC2_METADATA_DISABLED", "true")
             .stdin(Stdio::null())
             // A separate process group: Ctrl-C goes only to the demo, which then ends the
             // command.
