@@ -2,9 +2,10 @@
 
 use std::{
     env, fs,
+    os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
     process::{self, Command},
-    sync::OnceLock,
+    sync::{Mutex, OnceLock},
     time::SystemTime,
 };
 
@@ -20,7 +21,34 @@ use anyhow::{Context, Result, anyhow, ensure};
 pub fn swarmlet_binary() -> Result<PathBuf> {
     // Checked only once, so that sources may be edited while the tests run.
     static FOUND: Once = Once::new();
-    once(&FOUND, find)
+    once(&FOUND, || reachable(find()?))
+}
+
+/// A path of a program that a balancer can run. It lacks the capability to enter a private home directory, such as those
+/// of Ubuntu, so a program in there is copied.
+///
+/// # Errors
+///
+/// If the copy cannot be written.
+pub fn reachable(program: PathBuf) -> Result<PathBuf> {
+    static COPYING: Mutex<()> = Mutex::new(());
+    let path = fs::canonicalize(&program)?;
+    let is_open = |part: &Path| {
+        fs::metadata(part).is_ok_and(|found| found.uid() == 0 || found.mode() & 0o001 != 0)
+    };
+    if path.ancestors().all(is_open) {
+        return Ok(program);
+    }
+    let _copying = COPYING.lock();
+    let copy = Path::new("/var/cache/swarmlet-tests/programs").join(path.strip_prefix("/")?);
+    if modified(&copy).ok() != Some(modified(&path)?) {
+        fs::create_dir_all(parent(&copy))?;
+        // A child of another thread would inherit a file that this process writes, and the program could not start.
+        let mut install = Command::new("install");
+        let status = install.arg("-p").arg(&path).arg(&copy).status()?;
+        ensure!(status.success(), "cannot write {}", copy.display());
+    }
+    Ok(copy)
 }
 
 /// A copy of [`swarmlet_binary`] without symbols. They are more than half of a debug build, and

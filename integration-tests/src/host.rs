@@ -148,6 +148,8 @@ impl Host {
         let mut command = self.namespace.command(program);
         command
             .env("SWARMLET_SOCKET", self.socket())
+            // This machine may be an EC2 instance.
+            .env("AWS_EC2_METADATA_DISABLED", "true")
             .env(
                 "DOCKER_CONFIG",
                 self.namespace.directory().join("docker-config"),

@@ -42,7 +42,7 @@ pub mod units;
 pub mod volume_disk;
 mod wait;
 
-pub use binary::{sibling_binary, swarmlet_binary};
+pub use binary::{reachable, sibling_binary, swarmlet_binary};
 pub use command::Output;
 pub use dns::NameServer;
 pub use engine::Engine;

@@ -30,6 +30,7 @@ fn launch(cluster: &Cluster, aws: &FakeAws, node: usize, address: Ipv4Addr) -> S
     for (name, _) in std::env::vars().filter(|(name, _)| name.starts_with("AWS_")) {
         command.env_remove(name);
     }
+    command.env_remove("AWS_EC2_METADATA_DISABLED");
     command.env("AWS_ENDPOINT_URL", aws.url());
     command.env(
         "AWS_EC2_METADATA_SERVICE_ENDPOINT",

@@ -175,6 +175,8 @@ impl Cluster {
             .env("SWARMLET_HTTP_ADDR", format!("{ip}:{}", self.http_port))
             .env("SWARMLET_INGRESS_ADDR", ip.to_string())
             .env("SWARMLET_RUNTIME", "process")
+            // This machine may be an EC2 instance.
+            .env("AWS_EC2_METADATA_DISABLED", "true")
             .env("SWARMLET_TASK_PORTS", &self.task_ports)
             .env("SWARMLET_DEBUG_CLOCK_FILE", self.clock(node))
             .stdin(Stdio::null());

@@ -30,9 +30,15 @@ pub(crate) const STATE: &str = "/dev/shm/state";
 /// The page that shows what `swarmlet up` prints.
 const PAGE: &str = include_str!("../../../docs/guides/install.md");
 
-/// Makes a machine with an SSH server. `guest` may use sudo only with a password.
+/// Makes a machine with an SSH server. `guest` may use sudo only with a password. The users and settings of the
+/// computer that runs the test are removed from the overlay first: cloud images have a user `ubuntu`.
 const SERVER: &str = r#"
+    mount -t tmpfs -o mode=755 tmpfs /home
+    rm -f /etc/sudoers.d/*
+    echo 'Subsystem sftp internal-sftp' >/etc/ssh/sshd_config
     for user in ubuntu guest; do
+        sed -i "/^$user:/d" /etc/passwd /etc/shadow /etc/group /etc/gshadow
+        sed -i -E "s/([:,])$user(,|\$)/\\1/; s/,\$//" /etc/group /etc/gshadow
         useradd --create-home --shell /bin/bash $user
         usermod --password '*' $user
         mkdir /home/$user/.ssh

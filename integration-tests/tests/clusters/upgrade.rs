@@ -8,7 +8,9 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use anyhow::{Result, ensure};
-use swarmlet_integration_tests::{Host, Image, Signal, alone, swarmlet_binary, wait_until};
+use swarmlet_integration_tests::{
+    Host, Image, Signal, alone, reachable, swarmlet_binary, wait_until,
+};
 
 use crate::cluster::{Cluster, LATER, SOON, json_lines, text};
 use crate::updates::traffic::Traffic;
@@ -63,7 +65,7 @@ pub(crate) fn release(commit: &str) -> Result<PathBuf> {
     let mut build = Command::new(script);
     let built = build.arg(commit).stderr(Stdio::inherit()).output()?;
     ensure!(built.status.success(), "cannot build the release {commit}");
-    Ok(String::from_utf8(built.stdout)?.trim().into())
+    reachable(String::from_utf8(built.stdout)?.trim().into())
 }
 
 /// Types a command that must succeed.

@@ -40,7 +40,7 @@ fn moto_accepts_the_signatures_and_the_documented_policies() {
     let run = |number: usize, words: &str| {
         let (url, program) = (format!("http://{own}:5000"), swarmlet_binary().unwrap());
         let variables = format!(
-            "AWS_ACCESS_KEY_ID= AWS_REGION=eu-west-1 AWS_ENDPOINT_URL={url} AWS_EC2_METADATA_SERVICE_ENDPOINT={url}"
+            "AWS_EC2_METADATA_DISABLED= AWS_ACCESS_KEY_ID= AWS_REGION=eu-west-1 AWS_ENDPOINT_URL={url} AWS_EC2_METADATA_SERVICE_ENDPOINT={url}"
         );
         hosts[number]
             .run(

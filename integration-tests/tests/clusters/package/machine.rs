@@ -25,10 +25,8 @@ const MAKE: &str = r#"
     mkdir "$1/upper" "$1/work" "$1/root"
     mount -t overlay overlay -o "lowerdir=/,upperdir=$1/upper,workdir=$1/work" "$1/root"
     cd "$1/root"
-    if [ -e usr/bin/swarmlet ] || [ -e usr/local/bin/swarmlet ] || [ -e etc/swarmlet ]; then
-        echo "swarmlet is installed on the machine that runs this test" >&2
-        exit 1
-    fi
+    rm -rf usr/bin/swarmlet usr/local/bin/swarmlet etc/swarmlet etc/systemd/system/swarmlet* \
+        etc/systemd/system/*.wants/swarmlet* usr/lib/systemd/system/swarmlet*
     mount -t proc proc proc
     mount --rbind /dev dev
     # Not tmpfs, so that the daemon keeps secrets in /dev/shm, which the engine sees too.
