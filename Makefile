@@ -15,7 +15,8 @@ VERSION := $(shell sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml)
 FUZZ_TARGETS = $(basename $(notdir $(wildcard lb/fuzz/targets/*.rs)))
 
 # Makes targets one after the other, until one fails. Prints how long each took, and all durations again at the end.
-stages = +@times=; for stage in $(1); do \
+# With `root` as the second argument, sudo asks for its password once, at the start.
+stages = +@$(if $(2),integration-tests/keep-sudo $$$$ || exit;) times=; for stage in $(1); do \
 		began=$$(date +%s); $(MAKE) --no-print-directory $$stage; status=$$?; \
 		took="$$stage $$(($$(date +%s) - began)) s"; times="$${times:+$$times, }$$took"; \
 		[ $$status -eq 0 ] || { echo "== $@ FAILED in $$stage: $$times"; exit $$status; }; \
@@ -161,13 +162,13 @@ HOST_THREADS = 64
 TOGETHER = $(MAKE) --no-print-directory --jobs --output-sync=target
 
 test: ## Fast and loopback tests, packets on the kernel path, and a tour of the features on hosts (needs root or sudo).
-	$(call stages,test-prepare static test-fast test-loopback test-packets test-tour)
+	$(call stages,test-prepare static test-fast test-loopback test-packets test-tour,root)
 
 test-long: ## All tests that `make test` leaves out, except test-soak, test-template and those on virtual machines (needs root or sudo, and micromamba).
-	$(call stages,test-prepare-long test-simulation test-slow test-programs test-s3 test-kernel test-docker test-other-hosts test-sid-engine)
+	$(call stages,test-prepare-long test-simulation test-slow test-programs test-s3 test-kernel test-docker test-other-hosts test-sid-engine,root)
 
 test-hosts: ## All tests that need root: those of `make test` and of `make test-long`.
-	$(call stages,test-prepare-long test-packets test-tour test-kernel test-docker test-other-hosts test-sid-engine)
+	$(call stages,test-prepare-long test-packets test-tour test-kernel test-docker test-other-hosts test-sid-engine,root)
 
 # Only this selects a package: the unit tests of the workspace would need all crates.
 # With seed 1, the mixed simulation would continue until all features have met.
@@ -196,9 +197,8 @@ test-simulation: ## The long simulations of core, with a new seed unless SEED=N 
 	SEED=$(or $(SEED),$(shell date +%s)) $(RUN) --test simulated -- ::slow_
 	PROPTEST_CASES=96 $(RUN) --test simulated -- retries:: deployments::
 
-# Downloads leave the processors to the compiler. The compiler's output would hide sudo's question for the password.
+# Downloads leave the processors to the compiler.
 test-prepare:
-	@'$(AS_ROOT)' true
 	+$(MAKE) --no-print-directory --jobs test-prerequisites test-build
 
 # The tests of upgrades run as root, who may have no toolchain to build the releases.
