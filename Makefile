@@ -30,6 +30,9 @@ stages = +@$(if $(2),integration-tests/keep-sudo $$$$ || exit;) times=; for stag
 	faults-doc generate kernel-program record-interfaces static deny \
 	bench bench-core bench-lb bench-tls bench-outliers bench-mesh bench-network bench-node bench-cluster bench-scale bench-binaries
 
+# The compiler's allocator is faster with huge pages, which most systems give only on request.
+demo check-clippy test-build: export MALLOC_CONF = thp:always,metadata_thp:always
+
 help: ## Lists the targets.
 	@sed -n 's/^\([a-z-]*\):.*## /\1\t/p' Makefile | expand -t 14
 
@@ -156,6 +159,7 @@ RELEASES = $(sort $(shell grep -rhoE '"[0-9a-f]{8}"' integration-tests/tests/clu
 
 # Tests mostly wait, so more of them run at the same time than there are processors.
 LOOPBACK_THREADS = 3
+DAEMON_THREADS = 4
 # Most of these threads wait: integration-tests/src/shared.rs decides how many tests use hosts at a time.
 # There must be more threads than tests that call `alone`, or the others run one by one.
 HOST_THREADS = 64
@@ -171,7 +175,6 @@ test-hosts: ## All tests that need root: those of `make test` and of `make test-
 	$(call stages,test-prepare-long test-packets test-tour test-kernel test-docker test-other-hosts test-sid-engine,root)
 
 # Only this selects a package: the unit tests of the workspace would need all crates.
-# With seed 1, the mixed simulation would continue until all features have met.
 test-core: ## Units and scenarios of core, and a sample of its simulations. It builds no other crate.
 	SEED=$(or $(SEED),2) PROPTEST_RNG_SEED=$(or $(SEED),2) PROPTEST_CASES=$(or $(PROPTEST_CASES),8) MIXED_RUNS=$(or $(MIXED_RUNS),6) \
 		$(CARGO) test --package swarmlet-core --locked --no-fail-fast --lib --test simulated -- --quiet $(SKIP_LONG) --skip disturbed::
@@ -228,7 +231,7 @@ test-raft:
 	$(RUN) --lib -- raft:: $(SKIP_LONG) --test-threads=$(LOOPBACK_THREADS)
 
 test-daemons:
-	$(RUN) --test daemons -- $(SKIP_LONG) --test-threads=$(LOOPBACK_THREADS)
+	$(RUN) --test daemons -- $(SKIP_LONG) --test-threads=$(DAEMON_THREADS)
 
 test-crates:
 	$(RUN) $(patsubst %,--test %,$(filter-out daemons,$(CRATE_TESTS))) -- $(SKIP_LONG) --test-threads=$(LOOPBACK_THREADS)

@@ -60,11 +60,20 @@ fn features_and_faults_meet_and_the_promises_hold() {
         assert_eq!(play(&scenario, Trace::On).breaches, []);
         return;
     }
-    let mut search = Search::run(0..runs(RUNS));
+    Search::run(0..runs(RUNS)).report();
+}
+
+#[test]
+fn slow_every_feature_meets_every_other() {
     // Other seeds may miss a rare pair by chance.
-    let missing = (search.seed == 1).then(|| search.complete());
+    let mut search = Search {
+        seed: 1,
+        ..Search::default()
+    };
+    (0..RUNS).for_each(|number| search.draw(number));
+    let missing = search.complete();
     search.report();
-    assert_eq!(missing.unwrap_or_default(), [""; 0]);
+    assert_eq!(missing, [""; 0]);
 }
 
 #[test]
