@@ -13,8 +13,21 @@ concurrency:
   group: ci-${{ github.event.pull_request.number || github.sha }}
   cancel-in-progress: true
 
+env:
+  CARGO_INCREMENTAL: "0"
+
 jobs:
+  # The stages of .ci/run, in parallel.
   test:
+    name: ${{ matrix.name }}
+    strategy:
+      fail-fast: false
+      matrix:
+        include:
+          - {name: check, targets: check}
+          - {name: fast, targets: test-prerequisites test-fast}
+          - {name: loopback, targets: test-prepare static test-loopback}
+          - {name: hosts, targets: test-packets test-tour}
     runs-on: ubuntu-24.04
     timeout-minutes: 90
     steps:
@@ -22,4 +35,9 @@ jobs:
         with:
           persist-credentials: false
       - run: make prepare-github
-      - run: .ci/run
+      - uses: Swatinem/rust-cache@779680da715d629ac1d338a641029a2f4372abb5 # v2.8.2
+        with:
+          key: ${{ matrix.name }}
+          # `make check` has its own directory.
+          workspaces: . -> ${{ matrix.name == 'check' && 'target/clippy' || 'target' }}
+      - run: make ${{ matrix.targets }}

@@ -29,6 +29,9 @@ jobs:
         with:
           init-shell: none
       - run: make prepare-github
+        env:
+          # The tests on hosts keep their disks in memory. They need 20 GB, and a runner has 16.
+          SWAP_SIZE: ${{ contains('test-share test-soak', matrix.target) && '8G' || '' }}
       - run: make ${{ matrix.target }}
       - if: failure() && matrix.target == 'test-soak'
         uses: actions/upload-artifact@ea165f8d65b6e75b540449e92b4886f43607fa02 # v4
