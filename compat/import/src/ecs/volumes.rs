@@ -1,6 +1,6 @@
 //! The volumes of a task: paths of the host, volumes of Docker, EFS, and those that last as long as the task.
 
-use swarmlet_core::model::{Mount, MountKind, MountOptions, escape_braces};
+use swarmlet_core::model::{Mount, MountKind, MountOptions, NAMESPACE_LABEL, escape_braces};
 
 use super::Stack;
 use super::container::literal;
@@ -39,7 +39,8 @@ pub(super) fn write(one: &Container<'_>, task: &Task<'_>, stack: &mut Stack, out
         out.warn_at(
             "volumes",
             format!(
-                "volumesFrom shares only the mountPoints of {}, not the VOLUMEs of its image",
+                "volumesFrom shares only the mountPoints of {}, not the VOLUMEs of its image: to share such a path, \
+                 add it to that container's mountPoints with a task volume, and import again",
                 other.name
             ),
         );
@@ -240,7 +241,8 @@ fn shared(docker: &Field<'_>, name: &str, task: &Task<'_>, out: &mut Mapping) {
 /// name has a hash of the images instead. A name with the node ties no task to a host.
 fn temporary(name: &str, task: &Task<'_>, out: &mut Mapping) -> String {
     const CONSEQUENCE: &str = "A new task finds the old files, and they hide the files of a newer image: use a new \
-        tag for each release and import again, or rename the volume. Old volumes stay until you remove them";
+        tag for each release and import again, or rename the volume. Old volumes stay: list them with \
+        `swarmlet volume ls --copies`";
     let mounts = |one: &&Container<'_>| {
         let points = one.field.get("mountPoints").items();
         points
@@ -263,7 +265,8 @@ fn temporary(name: &str, task: &Task<'_>, out: &mut Mapping) -> String {
     out.warn(format!(
         "ECS made this volume for each task, but now each replica keeps it on its host. {CONSEQUENCE}"
     ));
-    let owner = as_key(&task.workload.name);
+    // The user may deploy the file under several names.
+    let owner = format!("{{{{index .Service.Labels {NAMESPACE_LABEL:?}}}}}");
     out.set(
         "name",
         format!("{owner}_{versioned}-{{{{.Node.ID}}}}-{{{{.Task.Slot}}}}"),

@@ -350,7 +350,7 @@ fn different_families_get_different_stacks() {
 fn a_new_image_gets_a_new_task_volume() {
     let sources = |image: &str, dependencies: Value| {
         let points = json!([{"sourceVolume": "code", "containerPath": "/srv"}]);
-        let import = of_json(
+        let mut import = of_json(
             &json!({"family": "f", "volumes": [{"name": "code"}], "containerDefinitions": [
                 {"name": "front", "image": "nginx", "mountPoints": points, "dependsOn": dependencies},
                 {"name": "app", "image": image, "mountPoints": points},
@@ -362,11 +362,15 @@ fn a_new_image_gets_a_new_task_volume() {
                 .concat()
                 .contains("they hide the files of a newer image")
         );
+        import.yaml = import.yaml.replacen("name: f\n", "name: copy\n", 1);
         let stack = deployed(&import);
         let containers = stack.services[0].spec.task.containers.iter();
         Vec::from_iter(containers.map(|container| container.mounts[0].source.clone()))
     };
-    for (image, name) in [("code:1", "f_code-9b4b2886"), ("code:2", "f_code-e76ae67e")] {
+    for (image, name) in [
+        ("code:1", "copy_code-9b4b2886"),
+        ("code:2", "copy_code-e76ae67e"),
+    ] {
         let per_replica = name.to_owned() + "-{{.Node.ID}}-{{.Task.Slot}}";
         assert_eq!(sources(image, json!([])), [per_replica.as_str(); 2]);
         let step = json!([{"containerName": "app", "condition": "SUCCESS"}]);

@@ -109,8 +109,8 @@ volumes:
   sockets:
     # WARNING: ECS made this volume for each task, but now each replica keeps it on its host. A new
     # task finds the old files, and they hide the files of a newer image: use a new tag for each
-    # release and import again, or rename the volume. Old volumes stay until you remove them
-    name: "shop_sockets-e26e8d76-{{.Node.ID}}-{{.Task.Slot}}"
+    # release and import again, or rename the volume. Old volumes stay: list them with `swarmlet volume ls --copies`
+    name: '{{index .Service.Labels "com.docker.stack.namespace"}}_sockets-e26e8d76-{{.Node.ID}}-{{.Task.Slot}}'
 
 secrets:
   db_password:
