@@ -16,7 +16,7 @@ use std::collections::BTreeSet;
 
 use crate::document::{Document, as_key};
 use crate::field::{Field, Input};
-use crate::names::StackName;
+use crate::names::{StackName, short_hash};
 use crate::{Import, ImportError};
 use access::Access;
 pub use limits::{MAX_ECS_FILE_BYTES, MAX_ECS_TOTAL_BYTES};
@@ -112,6 +112,16 @@ fn short_key(name: &str) -> String {
     format!("{:.35}", as_key(name))
         .trim_end_matches(['-', '_', '.'])
         .to_owned()
+}
+
+/// A [`short_key`] that ends with a hash if it is cut. A number would depend on the order of the files, and a repeated
+/// import could give production's name to staging.
+fn distinct_key(name: &str) -> String {
+    let key = short_key(name);
+    if key == as_key(name) {
+        return key;
+    }
+    format!("{key:.26}-{}", short_hash(&[name]))
 }
 
 fn invalid(file: &str, reason: impl Into<String>) -> ImportError {

@@ -4,7 +4,9 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::roles::{Container, Containers, Role};
-use super::{Stack, Workload, container, ports, resources, service, short_key, volumes};
+use super::{
+    Stack, Workload, container, distinct_key, ports, resources, service, short_key, volumes,
+};
 use crate::document::restart_always;
 use crate::field::Field;
 use crate::yaml::{Mapping, Node};
@@ -31,18 +33,16 @@ pub(super) fn add(workload: &Workload<'_>, stack: &mut Stack) {
     let containers = Containers::new(&workload.containers, balanced);
     let keys = containers.all.iter().enumerate().map(|(index, one)| {
         let wanted = match (stack.has_several_tasks, one.role) {
-            (false, _) => one.name.to_owned(),
-            (true, Role::Main) => workload.name.clone(),
-            (true, _) => format!("{}-{}", workload.name, one.name),
+            (false, _) => short_key(one.name),
+            (true, Role::Main) => distinct_key(&workload.name),
+            (true, _) => distinct_key(&format!("{}-{}", workload.name, one.name)),
         };
         let identity = format!(
             "{:p} {:p} {index}",
             workload.definition.peek(),
             workload.service.peek()
         );
-        stack
-            .document
-            .key("services", &identity, &short_key(&wanted))
+        stack.document.key("services", &identity, &wanted)
     });
     let task = Task {
         workload,

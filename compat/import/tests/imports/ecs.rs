@@ -432,3 +432,22 @@ fn input_beyond_a_limit_is_refused() {
     let import = of_files(&[with("environment", list(1000)), services(100)]).unwrap();
     assert_eq!(deployed(&import).services[99].spec.name, "a_a-100");
 }
+
+#[test]
+fn long_names_of_services_do_not_depend_on_the_order_of_the_files() {
+    let keys = |ends: [&str; 2]| {
+        let files = ends.map(|end| {
+            let name = format!("acme-corporation-customer-portal-web-{end}");
+            json!({"family": name, "containerDefinitions": [{"name": "app", "image": end}]})
+        });
+        let stack = deployed(&of_files(&files).unwrap());
+        std::collections::BTreeMap::from_iter(stack.services.iter().map(|service| {
+            let key = service.spec.name.replace(&stack.name, "");
+            (key, service.spec.task.containers[0].image.clone())
+        }))
+    };
+    assert_eq!(
+        keys(["staging", "production"]),
+        keys(["production", "staging"])
+    );
+}
