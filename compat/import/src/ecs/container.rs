@@ -13,6 +13,15 @@ const HEALTH_TIMEOUT_SECONDS: i64 = 5;
 const STOP_TIMEOUT_SECONDS: i64 = 30;
 const LOG_DEFAULTS: [(&str, &str); 2] = [("mode", "non-blocking"), ("max-buffer-size", "10m")];
 
+fn is_ecspresso_template(value: &str) -> bool {
+    let mut functions = value
+        .split("{{")
+        .skip(1)
+        .filter_map(|rest| rest.split_whitespace().next());
+    functions
+        .any(|function| ["env", "must_env", "tfstate", "ssm", "cfn_output"].contains(&function))
+}
+
 /// A text for a key in which swarmlet would fill in placeholders.
 pub(super) fn literal(field: &Field<'_>) -> Option<String> {
     field.text().map(escape_braces)
@@ -65,8 +74,13 @@ pub(super) fn command(container: &Field<'_>, stack: &mut Stack, out: &mut Mappin
     }
     for variable in container.get("environment").items() {
         if let Some(name) = variable.get("name").text() {
-            *out.child("environment").entry(name) =
-                escape_braces(&variable.get("value").scalar().unwrap_or_default()).into();
+            let value = variable.get("value").scalar().unwrap_or_default();
+            if is_ecspresso_template(&value) {
+                out.warn_at("environment", format!(
+                    "{name} has a template of ecspresso, which stays text: import the output of `ecspresso render taskdef`"
+    ));
+            }
+            *out.child("environment").entry(name) = escape_braces(&value).into();
         }
     }
     let mut secrets = Vec::new();

@@ -451,3 +451,15 @@ fn long_names_of_services_do_not_depend_on_the_order_of_the_files() {
         keys(["production", "staging"])
     );
 }
+
+#[test]
+fn an_unfilled_template_of_ecspresso_gets_a_warning() {
+    let variables = json!([{"name": "DB", "value": "{{ must_env `DB` }}"}, {"name": "FORMAT", "value": "{{json .}}"}]);
+    let warnings = of_json(&json!([{"name": "a", "image": "a", "environment": variables}]))
+        .warnings
+        .concat();
+    assert!(
+        warnings.contains("DB has a template of ecspresso") && !warnings.contains("FORMAT"),
+        "{warnings}"
+    );
+}
