@@ -140,6 +140,7 @@ impl Template {
         }
         for (docker, own) in rows {
             let mut row = Value::from_json("", docker);
+            row.apply_types("", "", &Json::Null);
             row.add_hidden(own);
             text += &evaluate(&template, &row, &[], &mut budget).map_err(|error| {
                 let names = docker.as_object().into_iter().flat_map(|row| row.keys());

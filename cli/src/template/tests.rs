@@ -154,6 +154,17 @@ fn a_function_does_not_change_other_values() {
 #[test]
 fn times_and_durations_have_methods() {
     check(
+        "{{with .CreatedAt}}{{.Year}} {{.Month}} {{.Day}} {{.Hour}} {{.Minute}} {{.Second}}{{end}}",
+        Ok("2026 November 23 3 20 10"),
+    );
+    let rows = ["2026-11-23T03:20:10.120Z", "2 days ago"]
+        .map(|time| (json!({"CreatedAt": time}), json!({})));
+    let listed = Template::new("{{.CreatedAt}}")
+        .unwrap()
+        .rows(&rows, header)
+        .unwrap();
+    assert_eq!(listed, "2026-11-23 03:20:10.12 +0000 UTC\n2 days ago\n");
+    check(
         "{{with .StartedAt}}{{.Unix}} {{.UTC.UnixMilli}} {{.Sub $.UpdatedAt}} {{.Before $.UpdatedAt}}{{end}}",
         Ok("1793718249 1793718249120 -468h16m0.88s true"),
     );

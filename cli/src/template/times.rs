@@ -50,6 +50,12 @@ pub(super) fn time_method(
         ("Unix", []) => Value::Int(time.unix_timestamp().into()),
         ("UnixMilli", []) => Value::Int(time.unix_timestamp_nanos() / 1_000_000),
         ("UnixNano", []) => Value::Int(time.unix_timestamp_nanos()),
+        ("Year", []) => Value::Int(time.year().into()),
+        ("Month", []) => time.month().to_string().into(),
+        ("Day", []) => Value::Int(time.day().into()),
+        ("Hour", []) => Value::Int(time.hour().into()),
+        ("Minute", []) => Value::Int(time.minute().into()),
+        ("Second", []) => Value::Int(time.second().into()),
         ("UTC", []) => Value::Time(time),
         ("String", []) => Value::Time(time).to_string().into(),
         ("Format", [Value::Text(layout)]) => {
@@ -66,7 +72,7 @@ pub(super) fn time_method(
         _ => {
             return Err(Error::Invalid(format!(
                 "cannot evaluate .{name} of a time: use .Format \"LAYOUT\", .Unix, .UnixMilli, .UnixNano, .UTC, .String, \
-                 .Before TIME, .After TIME, .Equal TIME or .Sub TIME"
+                 .Year to .Second, .Before TIME, .After TIME, .Equal TIME or .Sub TIME"
             )));
         }
     })
