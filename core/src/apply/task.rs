@@ -58,8 +58,10 @@ pub(super) fn create(state: &mut State, change: Change, new: &NewTask) -> Outcom
             .one_off
             .as_ref()
             .and_then(|job| state.service(&job.parent));
+        // A task of an earlier version must not get the labels of a rejected one.
+        let of_spec = &stable.unwrap_or(&parent.unwrap_or(service).spec).labels;
         task.service_labels
-            .clone_from(&stable.unwrap_or(&parent.unwrap_or(service).spec).labels);
+            .clone_from(model.map_or(of_spec, |model| &model.service_labels));
     }
     state.put_task(Arc::new(task));
     Ok(vec![Changed::Task(new.id.clone())])

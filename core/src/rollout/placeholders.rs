@@ -49,18 +49,9 @@ pub fn fill_kept_texts(
     sent: Option<&ServiceSpec>,
     spec: &mut ServiceSpec,
 ) {
-    if kept_names(spec).is_empty() || schema::check_properties(state).is_err() {
-        return;
-    }
-    let (applied, before) = (
-        defaults::as_applied(state, service, spec, &[]),
-        &service.spec,
-    );
-    let mut serving = state
-        .tasks_of(&service.id)
-        .filter(|task| task.is_member() && task.is_healthy());
-    if applied.makes(&before.task.with_sources_of(&applied.task), &before.ports)
-        || serving.any(|task| applied.makes(&task.spec.with_sources_of(&applied.task), &task.ports))
+    if kept_names(spec).is_empty()
+        || schema::check_properties(state).is_err()
+        || keeps_tasks(state, service, spec)
     {
         return;
     }
@@ -120,6 +111,39 @@ pub fn warnings(spec: &ServiceSpec) -> BTreeSet<String> {
         )
     });
     kept.chain(missing).chain(untied).collect()
+}
+
+/// Warns if a label changes for tasks that stay, and therefore keep its old value.
+#[must_use]
+pub fn stale_label(state: &State, spec: &ServiceSpec) -> Option<String> {
+    let service = state.service_named(&spec.name)?;
+    let name = spec.properties().find_map(|property| match property {
+        Property::ServiceLabel(name)
+            if spec.labels.get(&*name) != service.spec.labels.get(&*name) =>
+        {
+            Some(name)
+        }
+        _ => None,
+    })?;
+    (!spec.mode.is_job() && keeps_tasks(state, service, spec)).then(|| {
+        format!(
+            "warning: the tasks of service {0} keep the old value of label {name:?}: to replace them, run \
+             `swarmlet service update --force {0}`",
+            spec.name
+        )
+    })
+}
+
+fn keeps_tasks(state: &State, service: &Service, spec: &ServiceSpec) -> bool {
+    let (applied, before) = (
+        defaults::as_applied(state, service, spec, &[]),
+        &service.spec,
+    );
+    let mut serving = state
+        .tasks_of(&service.id)
+        .filter(|task| task.is_member() && task.is_healthy());
+    applied.makes(&before.task.with_sources_of(&applied.task), &before.ports)
+        || serving.any(|task| applied.makes(&task.spec.with_sources_of(&applied.task), &task.ports))
 }
 
 fn kept_names(spec: &ServiceSpec) -> Vec<&str> {
@@ -285,5 +309,20 @@ mod tests {
             Vec::from_iter(spec.backup_marks().map(|(source, _)| source)),
             ["gold-linux-{{.Task.Slot}}"]
         );
+    }
+
+    #[test]
+    fn a_changed_label_warns_unless_the_tasks_are_replaced() {
+        let mut spec = with("A={{.Service.Labels.tier}}");
+        let world = deployed(spec.clone());
+        assert_eq!(stale_label(&world.state, &spec), None);
+        spec.labels.insert("tier".to_owned(), "tin".to_owned());
+        assert!(
+            stale_label(&world.state, &spec)
+                .unwrap()
+                .contains("keep the old value of label \"tier\"")
+        );
+        force(&mut spec);
+        assert_eq!(stale_label(&world.state, &spec), None);
     }
 }

@@ -155,6 +155,7 @@ pub(super) fn warnings(state: &State, spec: &ServiceSpec) -> Vec<String> {
     warnings.extend(release::unseen_statuses(state, spec));
     warnings.extend(secret_variables::warnings(spec));
     warnings.extend(placeholders::warnings(spec));
+    warnings.extend(placeholders::stale_label(state, spec));
     warnings.extend(hosts::warning(state, spec));
     // The client reports those of a Compose file, with their positions.
     if !spec
