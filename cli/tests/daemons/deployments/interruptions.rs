@@ -11,7 +11,7 @@ use crate::cluster::Cluster;
 fn an_interrupted_wait_for_an_update_exits_with_130() {
     let cluster = Cluster::with_workers(0);
     cluster.typed(
-        "service create --detach --name=web --update-monitor=5m --rollback-monitor=5m whoami",
+        "service create --detach --name=web --update-monitor=5m --rollback-monitor=5m /bin/sleep 600",
     );
     cluster.prints("service ls", "1/1");
     for change in [
