@@ -60,7 +60,8 @@ fn features_and_faults_meet_and_the_promises_hold() {
         assert_eq!(play(&scenario, Trace::On).breaches, []);
         return;
     }
-    Search::run(0..runs(RUNS)).report();
+    // The next test plays all of them.
+    Search::run(0..runs(RUNS / 2)).report();
 }
 
 #[test]
