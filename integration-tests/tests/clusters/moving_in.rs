@@ -76,8 +76,12 @@ fn restart_the_old_writer(cluster: &Cluster, host: &Host) -> Result<()> {
     };
     for disturb in [&kill as &dyn Fn() -> Result<()>, &restart] {
         cluster.wait_for_task("db_db", "Starting", "docker service scale db=0")?;
-        let error = script(host, "s service ps --no-trunc --format '{{.Error}}' db_db")?;
-        ensure!(error.contains("`docker service scale db=0`"), "{error}");
+        // The task has no error during each new attempt.
+        wait_until(LIMIT, "the whole error", || {
+            let error = script(host, "s service ps --no-trunc --format '{{.Error}}' db_db")?;
+            ensure!(error.contains("`docker service scale db=0`"), "{error}");
+            Ok(Some(()))
+        })?;
         let old = containers("db", "--no-trunc")?;
         disturb()?;
         wait_until(LIMIT, "the next writer", || {
