@@ -1,4 +1,4 @@
-//! What a program may know about an error of another process, whatever its message says.
+//! The kinds of errors that cross processes. They do not depend on the messages.
 
 /// An error has a kind only if some code treats it differently from others with its status code.
 #[derive(Debug, Clone, PartialEq, Eq)]

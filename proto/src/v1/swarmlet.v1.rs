@@ -7121,7 +7121,7 @@ pub mod bulk_frame {
         Failure(::prost::alloc::string::String),
     }
 }
-/// What a program may know about an error, whatever its text says. A status has it in its metadata. The names and their
+/// The kind of an error, independent of its text. It is sent in the metadata of a status. The names and their
 /// values are in proto/src/error_kind.rs.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ErrorKind {
