@@ -28,9 +28,6 @@ const NOT_RECORDED: &[&str] = &[
     // These need managers of two versions.
     "RaiseSchema",
     "RetireFile",
-    // No release has these yet.
-    "NotePrimary",
-    "RemoveAndRetainService",
     // These need EC2.
     "ScaleHosts",
     "SetInstance",
@@ -242,6 +239,22 @@ fn the_fields_of_schema_4_are_recorded() {
         assert!(!spec.release.fail_on_5xx());
         let mut updates = state.services().flat_map(|service| &service.update_status);
         assert!(updates.any(|update| !update.kept_ports.is_empty()));
+    }
+}
+
+#[test]
+fn the_fields_of_schema_5_are_recorded() {
+    for dir in recorded::objects_since(6) {
+        let state = saved_state(dir.path());
+        assert!(state.cluster().unwrap().spec.metrics_allow.is_some());
+        let members = state.service_named("members").unwrap();
+        assert!(members.spec.has_primary());
+        let primary = state.task(members.primary.task.as_ref().unwrap()).unwrap();
+        assert!(primary.primary_claim().is_some());
+        assert_eq!(primary.service_labels["team"], "a");
+        let history = replay(&dir.path().join("log/host1"));
+        let mut earlier = history.states.values().flat_map(State::services);
+        assert!(earlier.any(|service| service.is_retained));
     }
 }
 

@@ -6,10 +6,11 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use swarmlet_test_support::recorded;
+use tempfile::TempDir;
 
 use super::{assert_same, directory, shell};
 use crate::sealed::{Key, Kind, Reader};
-use crate::tree::{decode, encode, entry, unpack};
+use crate::tree::{Listing, Merged, decode, encode, entry, unpack};
 
 /// Makes the files that `record-objects` puts into the volume, without their attribute.
 const FILES: &str =
@@ -37,25 +38,57 @@ fn a_backup_of_files_opens_whole() {
         rustix::fs::XattrFlags::empty(),
     );
     rustix::fs::setxattr(&file, "user.note", b"kept", flags).unwrap();
-    let own = file.metadata().unwrap();
     for dir in recorded::objects() {
-        let mut backup = open(dir.path(), "files.backup", Kind::Volume, "shop_data");
-        // Only root can give files away, so the owners are checked and replaced in the stream.
-        let mut stream = Vec::new();
-        while let Some(mut next) = decode::entry(&mut backup).unwrap() {
-            let properties = &mut next.properties;
-            assert_eq!((properties.uid, properties.gid), (70, 71));
-            (properties.uid, properties.gid) = (own.uid(), own.gid());
-            encode::entry(&mut stream, &next).unwrap();
-            if let entry::Kind::File { extents, .. } = &next.kind {
-                let length = entry::stored(extents).next_multiple_of(entry::BLOCK as u64);
-                io::copy(&mut backup.by_ref().take(length), &mut stream).unwrap();
-            }
+        let backup = open(dir.path(), "files.backup", Kind::Volume, "shop_data");
+        assert_same(expected.path(), unpack_owned(backup, (70, 71)).path());
+    }
+}
+
+/// Only root can give files away, so the owners are checked and replaced in the stream.
+fn unpack_owned(mut backup: impl Read, owner: (u32, u32)) -> TempDir {
+    let found = directory();
+    let own = found.path().metadata().unwrap();
+    let mut stream = Vec::new();
+    while let Some(mut next) = decode::entry(&mut backup).unwrap() {
+        let properties = &mut next.properties;
+        assert_eq!((properties.uid, properties.gid), owner);
+        (properties.uid, properties.gid) = (own.uid(), own.gid());
+        encode::entry(&mut stream, &next).unwrap();
+        if let entry::Kind::File { extents, .. } = &next.kind {
+            let length = entry::stored(extents).next_multiple_of(entry::BLOCK as u64);
+            io::copy(&mut backup.by_ref().take(length), &mut stream).unwrap();
         }
-        encode::end(&mut stream).unwrap();
-        let found = directory();
-        unpack(&stream[..], found.path()).unwrap();
-        assert_same(expected.path(), found.path());
+    }
+    encode::end(&mut stream).unwrap();
+    unpack(&stream[..], found.path()).unwrap();
+    found
+}
+
+#[test]
+fn a_difference_opens_with_its_base() {
+    for dir in recorded::objects_since(6) {
+        let folder = dir.path().join("differences");
+        let key = fs::read_to_string(folder.join("key")).unwrap();
+        let key: Key = key.trim().parse().unwrap();
+        let sets = fs::read_dir(folder.join("sets")).unwrap();
+        let mut sets: Vec<_> = sets.map(|set| set.unwrap().path()).collect();
+        sets.retain(|set| set.join("volumes").is_dir());
+        sets.sort();
+        let read = |set: usize, extension: &str, kind: Kind| {
+            let path = sets[set].join(format!("volumes/media_files.{extension}"));
+            let reader = Reader::open(File::open(path).unwrap(), &key).unwrap();
+            assert_eq!(reader.header().kind, kind);
+            Box::new(reader)
+        };
+        Listing::read(&mut read(0, "listing", Kind::Listing)).unwrap();
+        let base = read(0, "backup", Kind::Volume);
+        let merged = Merged::new(base, read(1, "backup", Kind::Difference));
+        let found = unpack_owned(merged, (0, 0));
+        let text = |name: &str| fs::read_to_string(found.path().join(name)).ok();
+        assert_eq!(text("kept").unwrap().lines().count(), 20_000);
+        assert_eq!(text("changed").as_deref(), Some("new\n"));
+        assert_eq!(text("added").as_deref(), Some("added\n"));
+        assert_eq!(text("deleted"), None);
     }
 }
 
