@@ -258,7 +258,9 @@ impl Watcher {
     fn wanted(&self) -> Vec<(Target, Interest)> {
         let told = self.told.borrow();
         if !told.peers.is_empty() {
-            return diagnosis::probes::wanted(&self.own.node, &told.peers);
+            let mut wanted = diagnosis::probes::wanted(&self.own.node, &told.peers);
+            diagnosis::probes::watch_manager(&mut wanted, self.session.borrow().manager);
+            return wanted;
         }
         let others = self
             .managers

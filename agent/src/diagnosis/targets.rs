@@ -6,7 +6,7 @@
 //! | a port that | is tried |
 //! |---|---|
 //! | answers | in turn: [`IN_TURN`] such ports in each beat |
-//! | has failed for long, or is of a silent node, or connects two managers | in a second turn of the same speed |
+//! | has failed for long, or is of a silent node or of the node's manager, or connects two managers | in a second turn of the same speed |
 //! | is new, or [doubted](Targets::doubt) | at once |
 //! | has begun to fail | in each [`TICK`], for the time of [`HURRY`] |
 //!

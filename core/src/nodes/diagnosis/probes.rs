@@ -22,6 +22,8 @@ pub enum ProbeInterest {
     /// A firewall may have closed it.
     #[default]
     Usual,
+    /// The node's session depends on it.
+    OwnManager,
     /// Raft depends on it.
     BetweenManagers,
     /// The leader waits for the result.
@@ -56,4 +58,35 @@ pub fn wanted(own: &NodeId, peers: &[Peer]) -> Vec<(ProbeTarget, ProbeInterest)>
         }
     }
     wanted
+}
+
+/// Takes the port of the session's manager out of the usual turn, in which it would be tried only every few seconds. A
+/// firewall that closes the port keeps the open session, so no failed traffic draws attention to it.
+pub fn watch_manager(wanted: &mut [(ProbeTarget, ProbeInterest)], manager: Option<SocketAddr>) {
+    for (target, interest) in wanted {
+        if Some(target.address) == manager {
+            *interest = ProbeInterest::OwnManager.max(*interest);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::ProbeInterest::{OwnManager, SilentNode, Usual};
+    use super::*;
+
+    #[test]
+    fn only_the_manager_of_the_session_is_watched() {
+        let address = |number| SocketAddr::from(([10, 0, 0, number], 2377));
+        let target = |number| ProbeTarget {
+            node: NodeId::from_random(u128::from(number)),
+            port: ProbedPort::Cluster,
+            address: address(number),
+        };
+        for (before, after) in [(Usual, OwnManager), (SilentNode, SilentNode)] {
+            let mut wanted = [(target(1), before), (target(2), Usual)];
+            watch_manager(&mut wanted, Some(address(1)));
+            assert_eq!(wanted.map(|(_, interest)| interest), [after, Usual]);
+        }
+    }
 }
