@@ -69,7 +69,7 @@ fn times(stat: &str) -> Option<Times> {
     })
 }
 
-fn kibibytes(memory: &str, name: &str) -> Option<u64> {
+pub(crate) fn kibibytes(memory: &str, name: &str) -> Option<u64> {
     let mut lines = memory.lines();
     let value = lines.find_map(|line| line.strip_prefix(name))?;
     value.split_whitespace().next()?.parse().ok()

@@ -30,6 +30,7 @@ mod host_use;
 mod kept_logs;
 mod membership;
 pub mod network;
+pub mod oom;
 mod ports;
 mod publisher;
 mod random;

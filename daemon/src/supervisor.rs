@@ -57,6 +57,10 @@ pub fn run(layout: &Layout, flags: &[OsString], socket: &Path) -> Result<ExitCod
     layout.create()?;
     logging::start(Some(layout.daemon_log()));
     pid_file::write(&layout.supervisor_pid(), std::process::id());
+    // The daemon inherits it. Without root there is none, and nothing else depends on it.
+    if let Err(error) = swarmlet_agent::oom::protect() {
+        tracing::info!(%error, "the daemon has no protection from the OOM killer");
+    }
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()

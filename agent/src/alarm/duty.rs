@@ -43,6 +43,8 @@ pub enum Duty {
     StartWriter,
     /// Following a leader that has all entries which this manager has committed.
     FollowLeader,
+    /// Having memory left for tasks.
+    Memory,
 }
 
 /// A name for programs, the failure with its consequence, and the remedy.
@@ -166,6 +168,12 @@ impl Duty {
                 "to keep those changes and lose all later ones, stop the other managers, and on that node run `swarmlet \
                  init --force-new-cluster`; to lose those changes instead, on the leader run `swarmlet node demote ID`; \
                  when the node is a worker, run `swarmlet node promote ID`",
+            ],
+            Self::Memory => [
+                Impairment::MEMORY,
+                "is low on memory, so the kernel may kill a container",
+                "limit the memory of services, move tasks to other nodes, or use a larger host; to see what tasks use, \
+                 run `swarmlet stats`",
             ],
             Self::FindManagers => [
                 "ec2-managers",

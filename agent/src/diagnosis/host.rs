@@ -1,4 +1,4 @@
-//! Monitors the node itself: free disk space, the container engine, and file descriptors.
+//! Monitors the node itself: free disk space and memory, the container engine, and file descriptors.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -14,6 +14,7 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use super::Watched;
+use super::memory::MemoryMonitor;
 use crate::runtime::{Runtime, RuntimeError};
 
 /// Interval of the checks. A runaway log can write a gigabyte in ten seconds.
@@ -31,6 +32,7 @@ pub(super) struct Host {
     watched: Watched,
     /// Whether the engine's directories are already monitored.
     engine_known: bool,
+    memory: MemoryMonitor,
 }
 
 impl Host {
@@ -42,6 +44,7 @@ impl Host {
     ) -> watch::Receiver<Observation> {
         let (sender, receiver) = watch::channel(Observation::default());
         let mut host = Self {
+            memory: MemoryMonitor::new(&watched.alarms),
             runtime,
             watched,
             engine_known: false,
@@ -72,6 +75,7 @@ impl Host {
         if engine.is_none() && !self.engine_known {
             self.find_engine().await;
         }
+        self.memory.check();
         Observation {
             failing: Vec::new(),
             tried: None,

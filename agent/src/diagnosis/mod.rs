@@ -11,6 +11,7 @@
 //! and on the node itself while there is no session.
 
 mod host;
+mod memory;
 mod mounts;
 mod probe;
 mod targets;

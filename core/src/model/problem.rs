@@ -115,6 +115,8 @@ impl Impairment {
     pub const KERNEL_PATH: &str = "kernel-path";
     /// The duty of a node that has run a single writer after the managers had given it up.
     pub const ONE_WRITER: &str = "one-writer";
+    /// The duty of a node that is low on memory.
+    pub const MEMORY: &str = "memory";
 
     /// The duty of a node whose firewall keeps the clients of the kernel path from the proxy.
     pub const FALL_BACK: &str = "fall-back";

@@ -110,7 +110,7 @@ pub(super) fn start(dir: &TaskDir, wanted: ExecCommand) -> Result<Execution, Run
     if let Some((user, group)) = user.or(spec.user) {
         command.uid(user).gid(group);
     }
-    match command.spawn() {
+    match crate::oom::spawn_unprotected(|| command.spawn()) {
         Ok(child) => execution(child, task),
         Err(error) => Ok(not_started(program, &error)),
     }

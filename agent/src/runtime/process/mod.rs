@@ -104,13 +104,14 @@ impl ProcessRuntime {
 
     /// Starts the shim and waits until it has recorded the result.
     async fn run_shim(&self, dir: &TaskDir) -> Result<(), RuntimeError> {
-        let mut shim = tokio::process::Command::new(&self.program)
+        let mut command = tokio::process::Command::new(&self.program);
+        command
             .arg("shim")
             .arg(dir.path())
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
-            .stderr(Stdio::null())
-            .spawn()
+            .stderr(Stdio::null());
+        let mut shim = crate::oom::spawn_unprotected(|| command.spawn())
             .map_err(|error| failed("start", &self.program, &error))?;
         let mut ready = shim.stdout.take();
         let answered = timeout(START_DEADLINE, async {

@@ -17,6 +17,7 @@
 //! Clock readings come with the heartbeats. Problems are part of the state (`Node::problems`), so that every manager
 //! can report them to every node. A node without a session reports what it knows itself.
 
+pub mod memory;
 pub mod probes;
 mod silent;
 

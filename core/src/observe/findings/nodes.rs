@@ -59,8 +59,8 @@ pub fn of_problem(at: &Place, problem: &model::Problem) -> Finding {
                 .numbered(problem.since.0)
         }
         ProblemKind::Impaired(it) => {
-            // The proxy and the relay forward these connections.
-            if it.duty == Impairment::KERNEL_PATH {
+            // Everything still works: the proxy and the relay forward these connections, and no task is killed yet.
+            if [Impairment::KERNEL_PATH, Impairment::MEMORY].contains(&it.duty.as_str()) {
                 found.level = Warning;
             }
             found.posted(NODE_PROBLEM, &format!("{host} {}", it.duty), later)
