@@ -269,10 +269,18 @@ impl Docker {
             }
         }
         match child.wait().await.map_err(failed)? {
-            status if status.success() => Ok(name),
+            status if status.success() => self.sync().await.map(|()| name),
             status if last.is_empty() => Err(DockerError::Build(vec![format!("docker: {status}")])),
             _ => Err(DockerError::Build(last.into())),
         }
+    }
+
+    /// If this machine is a node, its tasks use the built image instead of loading it again.
+    async fn sync(&self) -> Result<(), DockerError> {
+        let directory = self.ask(&["info", "--format={{.DockerRootDir}}"]).await;
+        let directories = directory.into_iter().map(|path| path.trim().into());
+        let synced = crate::sync_disks(directories.collect()).await;
+        synced.map_err(|error| failed(format_args!("cannot write the image to the disk: {error}")))
     }
 
     /// Removes the further name of a build. The image keeps its other names.

@@ -24,6 +24,7 @@
 //! | no `docker`, or no engine | an error before anything is built |
 //! | the build fails | an error with its last lines |
 //! | another build takes the name of the image | none: each build is read by a name that only it has |
+//! | the machine loses power after a build | none: its disk was synced, because a node uses the image that its engine has built |
 //! | the image is for another platform | an error before anything is sent |
 //! | the engine leaves a layer out | an error, unless the cluster has this layer or another platform is complete |
 //! | the archive is cut off or damaged | an error. A layer is verified while it is sent, and the cluster stores no wrong one. |
@@ -34,8 +35,10 @@ mod docker;
 mod export;
 mod ignore;
 mod saved;
+mod sync;
 mod wrapper;
 
 pub use docker::{Docker, DockerError, ENGINE_BUILDER, Job, NO_CACHE_EXPORT};
 pub use export::{Export, export};
 pub use saved::ImageError;
+pub use sync::sync_disks;

@@ -17,7 +17,7 @@ use super::{Answer, CALL_DEADLINE, DockerRuntime, directories};
 use crate::runtime::{RuntimeError, Scope};
 
 /// Time limit for removing an image, which deletes each of its files.
-const REMOVE_DEADLINE: Duration = Duration::from_secs(300);
+pub(super) const REMOVE_DEADLINE: Duration = Duration::from_secs(300);
 
 /// How long the record waits for the image of a load whose end the node has not seen.
 const LOAD_WAIT: Duration = Duration::from_secs(3600);

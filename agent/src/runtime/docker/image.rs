@@ -11,6 +11,7 @@ use bollard::query_parameters::CreateImageOptionsBuilder;
 use futures_util::StreamExt;
 use swarmlet_core::model::{ContainerSpec, ImageReference, Platform, RegistryAuth};
 
+use super::durability::{is_being_fetched, is_damage, stays_damaged};
 use super::login::Verdict;
 use super::recent::ImageFacts;
 use super::record::Brought;
@@ -27,8 +28,37 @@ const EMULATORS: &str = "/proc/sys/fs/binfmt_misc";
 const AUTH_HEADER: &str = "X-Registry-Auth";
 
 impl DockerRuntime {
-    /// Makes sure that the image exists locally. Pulls it if necessary.
+    /// Makes sure that the image exists locally, and survives a power cut. Pulls it if necessary.
     pub(super) async fn have_image(
+        &self,
+        scope: &Scope,
+        container: &ContainerSpec,
+    ) -> Result<(), RuntimeError> {
+        self.remove_interrupted(scope).await?;
+        let Some(reason) = self.provide_image(scope, container).await? else {
+            return Ok(());
+        };
+        self.remove_damaged(scope, container, &reason).await?;
+        let damage = self.provide_image(scope, container).await?;
+        damage.map_or(Ok(()), |reason| {
+            Err(stays_damaged(&container.image, &reason))
+        })
+    }
+
+    /// Returns why the image is damaged, if it is.
+    async fn provide_image(
+        &self,
+        scope: &Scope,
+        container: &ContainerSpec,
+    ) -> Result<Option<String>, RuntimeError> {
+        match self.find_or_fetch(scope, container).await {
+            Ok(()) => self.check_and_sync(container).await,
+            Err(error) if is_damage(&error) => Ok(Some(error.to_string())),
+            Err(error) => Err(error),
+        }
+    }
+
+    async fn find_or_fetch(
         &self,
         scope: &Scope,
         container: &ContainerSpec,
@@ -40,13 +70,14 @@ impl DockerRuntime {
         if swarmlet_core::selftest::is_image(image) {
             return self.have_own_program(scope, image).await;
         }
-        if self.image_is_here(image).await? {
+        if self.image_is_here(image).await? && !is_being_fetched(scope, image).await {
             self.note_used(scope, image, image).await;
             return Ok(());
         }
         let auth = container.registry_auth.as_ref();
         let pull = || self.pull_until_here(scope, image, auth);
-        self.pulls.share(image, auth, pull).await
+        let fetch = || self.fetch_durably(scope, image, pull);
+        self.pulls.share(image, auth, fetch).await
     }
 
     async fn pull_until_here(

@@ -20,6 +20,7 @@
 //! | no manager or holder answers | the task waits, and its status says why |
 //! | the engine's disk has no room | the task is rejected before the engine gets a byte |
 //! | the daemon or the engine dies during a load | the next attempt starts again |
+//! | the host loses power | see [`durability`](super::durability) |
 //! | `docker system prune -af` | the next task loads the image again |
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -34,6 +35,7 @@ use swarmlet_core::images::has_room;
 use swarmlet_core::model::{ContainerSpec, Digest, ImageContent, ImageVariant};
 
 use super::cleanup::{Before, disks, note_loading, note_not_loaded};
+use super::durability::is_being_fetched;
 use super::image::host_platform;
 use super::load_archive::Archive;
 use super::record::{self, Brought};
@@ -42,7 +44,7 @@ use crate::blobs::{BlobError, LocalBlob};
 use crate::runtime::{Runtime, RuntimeError, Scope};
 
 /// The registry in the tags of loaded images. It does not exist, and is never asked.
-const REGISTRY: &str = "swarmlet.local";
+pub(super) const REGISTRY: &str = "swarmlet.local";
 
 /// Time limit of a load: the engine says nothing while it unpacks. It grows by a second for each megabyte.
 const LOAD_DEADLINE: Duration = Duration::from_secs(600);
@@ -86,9 +88,9 @@ impl DockerRuntime {
             variant: variant(reference, content)?,
         };
         let name = match self.name_of(&load.tag, load.variant).await? {
-            Some(name) => name,
-            None => {
-                let run = || self.load_once(&load);
+            Some(name) if !is_being_fetched(scope, &load.tag).await => name,
+            _ => {
+                let run = || self.fetch_durably(scope, &load.tag, || self.load_once(&load));
                 self.pulls.share(&load.tag, None, run).await?;
                 load.tag.clone()
             }
@@ -328,6 +330,12 @@ fn tag(reference: &str, content: &ImageContent) -> String {
     let last = reference.rsplit('/').next().unwrap_or_default();
     let name = last.split([':', '@']).next().unwrap_or_default();
     format!("{REGISTRY}/{name}:{}", &content.id().hex()[..16])
+}
+
+/// The names under which the engine may have a stored image: its tag, and its identifier in a classic store.
+pub(super) fn names(image: &str, content: &ImageContent) -> Result<[String; 2], RuntimeError> {
+    let config = variant(image, content)?.config;
+    Ok([tag(image, content), config.to_string()])
 }
 
 fn variant<'a>(image: &str, content: &'a ImageContent) -> Result<&'a ImageVariant, RuntimeError> {

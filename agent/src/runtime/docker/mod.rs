@@ -15,6 +15,7 @@ mod covering;
 mod create;
 mod creations;
 mod directories;
+mod durability;
 mod engine_resolver;
 mod events;
 mod exec;
@@ -59,8 +60,8 @@ mod written;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc};
 use std::time::Duration;
 
 use futures_util::future::{BoxFuture, FutureExt};
@@ -78,6 +79,7 @@ use self::calls::{Answer, MOST_REASON, reason, root_cause};
 use self::clients::Clients;
 use self::creations::Creations;
 use self::directories::Directories;
+use self::durability::Durability;
 use self::identity::Identities;
 use self::inspect::Requests;
 use self::kills::Kills;
@@ -92,7 +94,8 @@ use super::exits::Exits;
 use super::log::{LogLine, LogQuery};
 use super::volume::{HostVolume, HostVolumes, WrittenMount};
 use super::{
-    Container, Engine, Listed, OpenError, Runtime, RuntimeError, RuntimeEvent, Scope, go_arch,
+    Container, Engine, Listed, OpenError, Runtime, RuntimeError, RuntimeEvent,
+    Scope, go_arch,
 };
 
 /// The engine's default address.
@@ -141,6 +144,7 @@ pub struct DockerRuntime {
     creations: Creations,
     clients: Clients,
     pulls: Pulls,
+    durability: Durability,
     directories: Directories,
     unlimited_logs: Unlimited,
     volume_searches: volume_files::VolumeSearches,
@@ -185,6 +189,7 @@ impl DockerRuntime {
             creations: Creations::default(),
             clients: Clients::default(),
             pulls: Pulls::default(),
+            durability: Durability::default(),
             directories: Directories::default(),
             unlimited_logs: Unlimited::default(),
             volume_searches: volume_files::VolumeSearches::default(),

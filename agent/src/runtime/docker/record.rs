@@ -3,10 +3,11 @@
 //! An image has no place for such a mark: a label would change its digest, and every tag is visible to users.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::{Mutex, PoisonError};
 use std::{fs, io};
 
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use swarmlet_proto::durable::{self, Unreadable};
 
@@ -50,10 +51,22 @@ pub(super) async fn change(
     scope: &Scope,
     edit: impl FnOnce(&mut Record) + Send + 'static,
 ) -> Record {
-    let (directory, path) = (scope.dir.clone(), path(scope));
+    change_file(scope, "images", edit).await
+}
+
+/// Changes one of the node's files about images, and returns its content. A missing file has the default value.
+pub(super) async fn change_file<T>(
+    scope: &Scope,
+    name: &str,
+    edit: impl FnOnce(&mut T) + Send + 'static,
+) -> T
+where
+    T: Clone + Default + PartialEq + Serialize + DeserializeOwned + Send + 'static,
+{
+    let (directory, path) = (scope.dir.clone(), scope.dir.join(name));
     let changing = tokio::task::spawn_blocking(move || {
         let _only = WRITER.lock().unwrap_or_else(PoisonError::into_inner);
-        let before = load(&path)?;
+        let before: T = load(&path)?;
         let mut record = before.clone();
         edit(&mut record);
         if record != before {
@@ -65,17 +78,13 @@ pub(super) async fn change(
     let changed = changing.await.unwrap_or_else(|error| Err(error.into()));
     changed.unwrap_or_else(|error| {
         tracing::warn!(%error, "cannot use the record of this node's images");
-        Record::new()
+        T::default()
     })
 }
 
-fn path(scope: &Scope) -> PathBuf {
-    scope.dir.join("images")
-}
-
-pub(super) fn load(path: &Path) -> io::Result<Record> {
+pub(super) fn load<T: Default + DeserializeOwned>(path: &Path) -> io::Result<T> {
     let bytes = match fs::read(path) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Record::new()),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(T::default()),
         bytes => bytes?,
     };
     let reason = match durable::verify(&bytes).map(serde_json::from_slice) {
@@ -86,5 +95,5 @@ pub(super) fn load(path: &Path) -> io::Result<Record> {
     };
     tracing::warn!(path = %path.display(), reason, "a saved file is damaged: the images that it lists stay in the engine");
     fs::rename(path, path.with_extension("damaged"))?;
-    Ok(Record::new())
+    Ok(T::default())
 }

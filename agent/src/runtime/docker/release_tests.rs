@@ -77,7 +77,8 @@ fn the_record_of_images_and_a_large_directory_open() {
     for dir in recorded::objects() {
         let (state, agent) = (state(dir.path()), dir.path().join("log/host2/agent"));
         let image = state.images().next().unwrap();
-        let record = super::record::load(&agent.join("tasks/images")).unwrap();
+        let record: super::record::Record =
+            super::record::load(&agent.join("tasks/images")).unwrap();
         let brought = &record[&image.content.id().to_string()];
         assert_eq!(brought.references, BTreeSet::from([image.reference()]));
 

@@ -10,6 +10,7 @@ use swarmlet_archive::program::{self, LIBRARIES};
 
 use super::DockerRuntime;
 use super::cleanup::note_loading;
+use super::durability::is_being_fetched;
 use super::record::Brought;
 use crate::runtime::{RuntimeError, Scope};
 
@@ -23,12 +24,12 @@ impl DockerRuntime {
         scope: &Scope,
         image: &str,
     ) -> Result<(), RuntimeError> {
-        if self.find_image(image).await?.is_some() {
+        if self.find_image(image).await?.is_some() && !is_being_fetched(scope, image).await {
             return Ok(());
         }
-        self.pulls
-            .share(image, None, || self.import_own_program(scope, image))
-            .await
+        let import = || self.import_own_program(scope, image);
+        let fetch = || self.fetch_durably(scope, image, import);
+        self.pulls.share(image, None, fetch).await
     }
 
     /// Imports the image, and records it for removal.

@@ -27,7 +27,7 @@ use crate::runtime::RuntimeError;
 use crate::runtime::process::stat;
 
 /// The engine's name for its default network.
-const DEFAULT_NETWORK: &str = "bridge";
+pub(super) const DEFAULT_NETWORK: &str = "bridge";
 
 /// Data that distinguishes the current run of the engine from earlier ones, requested at most once. It is used for
 /// one inspection of the containers or for [one burst of starts](super::recent) only, because the engine may restart at
@@ -169,7 +169,7 @@ impl DockerRuntime {
         Ok(())
     }
 
-    fn is_local(&self) -> bool {
+    pub(super) fn is_local(&self) -> bool {
         self.host.starts_with("unix://")
     }
 

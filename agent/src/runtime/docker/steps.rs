@@ -11,6 +11,7 @@ use bollard::query_parameters::{
 use swarmlet_core::model::{Task, TaskId, TaskPort};
 
 use super::creations::Creation;
+use super::durability::is_damage;
 use super::shutdown::Run;
 use super::{Answer, CALL_DEADLINE, DockerRuntime, create, hosts, inner_volumes, label, network};
 use crate::runtime::{Container, ContainerState, RuntimeError, Scope, socket_relay};
@@ -40,7 +41,14 @@ impl DockerRuntime {
             self.recent.doubt();
             self.doubt_networks().await;
         }
-        started
+        match (started, task.spec.container()) {
+            (Err(error), Some(container)) if is_damage(&error) => {
+                self.remove_damaged(scope, container, &error.to_string())
+                    .await?;
+                Err(RuntimeError::Unprepared(error.to_string()))
+            }
+            (started, _) => started,
+        }
     }
 
     async fn create_and_start(
@@ -66,7 +74,8 @@ impl DockerRuntime {
         let id = self.creations.wait(&task.id, creation).await?;
         self.identities.note(&task.id, &id);
         self.fill_hosts(scope, task, &id).await?;
-        let started = match self.open_local_paths(scope, task, &id).await {
+        let opened = self.open_local_paths(scope, task, &id).await;
+        let started = match opened {
             Ok(()) => self.connect_and_start(task, &id).await,
             failed => failed,
         };
@@ -236,7 +245,7 @@ impl DockerRuntime {
             .await
     }
 
-    async fn remove_with(
+    pub(super) async fn remove_with(
         &self,
         id: &str,
         options: RemoveContainerOptionsBuilder,
