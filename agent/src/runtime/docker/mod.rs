@@ -53,6 +53,7 @@ mod steps;
 mod storage;
 mod swarm_writers;
 mod user;
+mod user_namespace;
 mod volume_files;
 mod volume_users;
 mod volumes;
@@ -61,7 +62,7 @@ mod written;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc};
+use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use futures_util::future::{BoxFuture, FutureExt};
@@ -88,6 +89,7 @@ use self::pulls::Pulls;
 use self::recent::Recent;
 use self::rotation::Unlimited;
 use self::shutdown::Restarts;
+use self::user_namespace::RemappedRoot;
 use super::copy::ContainerFiles;
 use super::exec::{ExecCommand, Execution};
 use super::exits::Exits;
@@ -156,6 +158,8 @@ pub struct DockerRuntime {
     networks: Arc<Mutex<BTreeSet<NetworkId>>>,
     /// Number of the engine's CPUs in billionths, as last reported; zero before the first report.
     nano_cpus: Arc<AtomicU64>,
+    /// As last reported; `None` without `userns-remap`.
+    remapped_root: Arc<std::sync::Mutex<Option<RemappedRoot>>>,
     /// The directory of the Docker configuration with this node's own registry credentials.
     docker_config: Option<PathBuf>,
     ecr: Arc<swarmlet_aws::ecr::Passwords>,
@@ -197,6 +201,7 @@ impl DockerRuntime {
             keeps_volumes: Arc::default(),
             networks: Arc::default(),
             nano_cpus: Arc::default(),
+            remapped_root: Arc::default(),
             docker_config: registry::config_dir(),
             ecr: Arc::default(),
         })
@@ -206,6 +211,10 @@ impl DockerRuntime {
         let client = self.client(CALL_DEADLINE)?;
         let info = self.call(CALL_DEADLINE, client.info()).await?.value()?;
         let storage = storage::directories(&info);
+        *self
+            .remapped_root
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner) = RemappedRoot::of(&info);
         let labels = info
             .labels
             .unwrap_or_default()

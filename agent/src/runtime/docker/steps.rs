@@ -75,7 +75,7 @@ impl DockerRuntime {
         self.identities.note(&task.id, &id);
         self.fill_hosts(scope, task, &id).await?;
         let opened = self.open_local_paths(scope, task, &id).await;
-        let started = match opened {
+        let started = match opened.and_then(|()| self.remap_files(scope, task)) {
             Ok(()) => self.connect_and_start(task, &id).await,
             failed => failed,
         };
