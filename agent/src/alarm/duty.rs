@@ -45,6 +45,8 @@ pub enum Duty {
     FollowLeader,
     /// Having memory left for tasks.
     Memory,
+    /// Having the rules that the engine has written to the host's firewall.
+    EngineFirewall,
 }
 
 /// A name for programs, the failure with its consequence, and the remedy.
@@ -174,6 +176,12 @@ impl Duty {
                 "is low on memory, so the kernel may kill a container",
                 "limit the memory of services, move tasks to other nodes, or use a larger host; to see what tasks use, \
                  run `swarmlet stats`",
+            ],
+            Self::EngineFirewall => [
+                "engine-firewall",
+                "has lost Docker's firewall rules, so containers cannot reach the internet, and new tasks may fail",
+                "keep the host's firewall from flushing all rules, and restart Docker, which also restarts its \
+                 containers; on that node, run `systemctl restart docker`",
             ],
             Self::FindManagers => [
                 "ec2-managers",

@@ -10,6 +10,7 @@
 //! This module only observes. [`swarmlet_core::diagnosis`] decides what an observation means. It runs on the leader,
 //! and on the node itself while there is no session.
 
+mod firewall;
 mod host;
 mod memory;
 mod mounts;
@@ -161,6 +162,7 @@ impl Watcher {
     pub(crate) async fn run(mut self, stop: CancellationToken) {
         let mut host = Host::start(self.runtime.clone(), self.watched.clone(), stop.clone());
         let mounts = mounts::start(self.runtime.clone(), self.own.node.clone(), stop.clone());
+        firewall::start(self.runtime.clone(), &self.watched.alarms, stop.clone());
         let (results, mut finished) = mpsc::channel(RESULTS);
         let mut targets = Targets::default();
         let mut failed_nodes = self.watched.failed_nodes.subscribe();

@@ -63,6 +63,11 @@ pub trait Runtime: Send + Sync {
         Box::pin(std::future::ready(Ok(())))
     }
 
+    /// Checks that the host's firewall still has the rules that the engine has written.
+    fn firewall_rules(&self) -> BoxFuture<'_, FirewallRules> {
+        Box::pin(std::future::ready(FirewallRules::Intact))
+    }
+
     /// Asks an image's registry about the image. `None` if there is no registry to ask, because images are paths or
     /// the name is not a valid reference.
     fn resolve<'a>(
@@ -311,6 +316,17 @@ pub struct Engine {
     pub arch: String,
     /// The directories with the engine's images, containers and volumes.
     pub storage: Vec<PathBuf>,
+}
+
+/// The state of an engine's rules in the host's firewall.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum FirewallRules {
+    /// They are there, or the engine needs none.
+    Intact,
+    /// Another program has removed them.
+    Missing,
+    /// The firewall or the engine does not answer.
+    Unknown,
 }
 
 /// All containers of a node.

@@ -20,6 +20,7 @@ mod engine_resolver;
 mod events;
 mod exec;
 mod files;
+mod firewall;
 mod hosts;
 mod identity;
 mod image;
@@ -81,6 +82,7 @@ use self::clients::Clients;
 use self::creations::Creations;
 use self::directories::Directories;
 use self::durability::Durability;
+use self::firewall::Firewall;
 use self::identity::Identities;
 use self::inspect::Requests;
 use self::kills::Kills;
@@ -96,7 +98,7 @@ use super::exits::Exits;
 use super::log::{LogLine, LogQuery};
 use super::volume::{HostVolume, HostVolumes, WrittenMount};
 use super::{
-    Container, Engine, Listed, OpenError, Runtime, RuntimeError, RuntimeEvent,
+    Container, Engine, FirewallRules, Listed, OpenError, Runtime, RuntimeError, RuntimeEvent,
     Scope, go_arch,
 };
 
@@ -147,6 +149,7 @@ pub struct DockerRuntime {
     clients: Clients,
     pulls: Pulls,
     durability: Durability,
+    firewall: Firewall,
     directories: Directories,
     unlimited_logs: Unlimited,
     volume_searches: volume_files::VolumeSearches,
@@ -194,6 +197,7 @@ impl DockerRuntime {
             clients: Clients::default(),
             pulls: Pulls::default(),
             durability: Durability::default(),
+            firewall: Firewall::default(),
             directories: Directories::default(),
             unlimited_logs: Unlimited::default(),
             volume_searches: volume_files::VolumeSearches::default(),
@@ -270,6 +274,10 @@ impl Runtime for DockerRuntime {
         .boxed()
     }
 
+    fn firewall_rules(&self) -> BoxFuture<'_, FirewallRules> {
+        self.check_firewall().boxed()
+    }
+
     fn resolve<'a>(
         &'a self,
         image: &'a str,
@@ -290,7 +298,8 @@ impl Runtime for DockerRuntime {
             match task.spec.container() {
                 Some(container) => {
                     self.have_image(scope, container).await?;
-                    self.directories.provide(scope, container).await
+                    self.directories.provide(scope, container).await?;
+                    self.check_chains(scope, task).await
                 }
                 None => Err(RuntimeError::Rejected(
                     "the task has no container".to_owned(),

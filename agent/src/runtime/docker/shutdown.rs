@@ -166,6 +166,7 @@ impl DockerRuntime {
             }
         }
         self.restarts.note_end(setting);
+        self.firewall.forget().await;
         Ok(())
     }
 
