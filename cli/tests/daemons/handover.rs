@@ -187,7 +187,10 @@ struct Balancer(Child);
 
 impl Balancer {
     fn start(file: &Path, more: &[&str]) -> Self {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_swarmlet"));
+        let program = std::env::var_os("SWARMLET_BIN").expect(
+            "this test needs the optimised program: run `integration-tests/run-tests rate`",
+        );
+        let mut command = Command::new(program);
         command.args(["lb", "--config"]).arg(file).args(more);
         Self(command.stderr(Stdio::null()).spawn().unwrap())
     }
@@ -252,7 +255,5 @@ fn slow_twenty_balancers_by_themselves_follow_each_other() {
     let report = load.stop();
     eprintln!("20 balancers: {report:?}");
     report.assert_flawless();
-    if !cfg!(debug_assertions) {
-        assert!(report.rate() >= RATE, "{report:?}");
-    }
+    assert!(report.rate() >= RATE, "{report:?}");
 }

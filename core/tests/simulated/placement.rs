@@ -309,7 +309,7 @@ proptest! {
         let id = simulation.service("ng").id.clone();
         let made = simulation.state.tasks().count();
         let Some((command, moves)) = swarmlet_core::rebalance::start(&simulation.state, &id) else {
-            return Ok(());
+            return check_balance(&simulation, zoned);
         };
         simulation.user(command).expect("nothing else is under way");
         for _ in 0..2000 {
@@ -326,7 +326,20 @@ proptest! {
         prop_assert!(simulation.state.tasks().count() <= made + 2 * moves as usize);
         let again = swarmlet_core::rebalance::start(&simulation.state, &id);
         prop_assert!(again.is_none(), "{again:?} is left");
-        let counts: Vec<usize> = per_node(&simulation, "ng").into_values().collect();
-        prop_assert!(zoned || is_even(&counts), "{counts:?}");
+        check_balance(&simulation, zoned)?;
     }
+}
+
+/// Counts the tasks without asking the scheduler. With zones, these are even, and so are the nodes of each zone.
+fn check_balance(simulation: &Simulation, is_zoned: bool) -> Result<(), TestCaseError> {
+    let mut zones: BTreeMap<_, Vec<usize>> = BTreeMap::new();
+    for (id, count) in per_node(simulation, "ng") {
+        let labels = &simulation.state.node(id).unwrap().spec.labels;
+        let zone = labels.get("zone").filter(|_| is_zoned);
+        zones.entry(zone).or_default().push(count);
+    }
+    let totals: Vec<usize> = zones.values().map(|counts| counts.iter().sum()).collect();
+    prop_assert!(is_even(&totals), "{zones:?}");
+    prop_assert!(zones.values().all(|counts| is_even(counts)), "{zones:?}");
+    Ok(())
 }
