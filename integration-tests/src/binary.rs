@@ -44,9 +44,12 @@ pub fn reachable(program: PathBuf) -> Result<PathBuf> {
     if modified(&copy).ok() != Some(modified(&path)?) {
         fs::create_dir_all(parent(&copy))?;
         // A child of another thread would inherit a file that this process writes, and the program could not start.
+        let new = copy.with_extension(process::id().to_string());
         let mut install = Command::new("install");
-        let status = install.arg("-p").arg(&path).arg(&copy).status()?;
+        let status = install.arg("-p").arg(&path).arg(&new).status()?;
         ensure!(status.success(), "cannot write {}", copy.display());
+        // Another test's process may be running the copy, or writing it too.
+        fs::rename(new, &copy)?;
     }
     Ok(copy)
 }
@@ -56,12 +59,15 @@ pub fn reachable(program: PathBuf) -> Result<PathBuf> {
 pub(crate) fn stripped_swarmlet_binary() -> Result<PathBuf> {
     static STRIPPED: Once = Once::new();
     once(&STRIPPED, || {
-        let directory = parent(&env::current_exe()?).join("stripped");
+        // Tests with different programs run at the same time.
+        let program = swarmlet_binary()?;
+        let kind = env::var_os("SWARMLET_BIN").map_or("stripped", |_| "stripped-given");
+        let directory = parent(&env::current_exe()?).join(kind);
         fs::create_dir_all(&directory)?;
         // Another test process may be reading the copy.
         let new = directory.join(process::id().to_string());
         let mut strip = Command::new("strip");
-        strip.arg("-o").arg(&new).arg(swarmlet_binary()?);
+        strip.arg("-o").arg(&new).arg(program);
         let status = strip.status().context("cannot run strip")?;
         ensure!(status.success(), "strip: {status}");
         let copy = directory.join("swarmlet");

@@ -61,7 +61,9 @@ pub fn remove_run(directory: &Path) -> Result<()> {
         .context("no run's directory")?;
     kill_until_gone(&format!("processes of run {run}"), || remaining(run))?;
     for group in control_groups(&control_group(run))? {
-        remove_groups(&group).with_context(|| format!("cannot remove {}", group.display()))?;
+        // A process that is ending keeps its group until its last thread has released its memory.
+        let what = format!("the removal of {}", group.display());
+        wait_until(KILL_LIMIT, &what, || Ok(Some(remove_groups(&group)?)))?;
     }
     ignore_absence(fs::remove_dir_all(directory))
         .with_context(|| format!("cannot remove {}", directory.display()))

@@ -6,16 +6,13 @@ use std::{
     os::unix::net::UnixStream,
     path::{Path, PathBuf},
     process::Child,
-    sync::{
-        Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicBool, Ordering},
-    },
+    sync::{Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
 
 use anyhow::{Context, Result, ensure};
 use rustix::process::{Pid, Signal};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::{
     Namespace, Process,
@@ -48,7 +45,8 @@ pub struct Engine {
     control_group: String,
     containerd: Mutex<Option<Child>>,
     dockerd: Mutex<Option<Child>>,
-    live_restore: AtomicBool,
+    /// The content of `daemon.json`.
+    settings: Mutex<Value>,
 }
 
 impl Engine {
@@ -62,9 +60,19 @@ impl Engine {
             control_group: format!("{}/{}", control_group(run), namespace.name()),
             containerd: Mutex::default(),
             dockerd: Mutex::default(),
-            live_restore: AtomicBool::new(false),
+            // The registries of tests use plain HTTP. The default image store changed with Docker 29.
+            settings: Mutex::new(json!({
+                "insecure-registries": [SWITCHED],
+                "live-restore": false,
+                "features": {"containerd-snapshotter": Self::wants_containerd_store()},
+            })),
         };
         engine.start_again(namespace)?;
+        let has_store = engine.get("/info")?.contains("io.containerd.snapshotter");
+        ensure!(
+            has_store == Self::wants_containerd_store(),
+            "the engine has ignored the choice of its image store: the containerd store needs Docker 24"
+        );
         Ok(engine)
     }
 
@@ -90,17 +98,6 @@ impl Engine {
         )
     }
 
-    /// Stops the engine's processes until the next [`start_again`](Self::start_again). An idle engine takes 4 % of a
-    /// processor.
-    pub(crate) fn pause(&self) -> Result<()> {
-        for child in [&self.dockerd, &self.containerd] {
-            if let Some(child) = &*lock(child) {
-                rustix::process::kill_process(Pid::from_child(child), Signal::STOP)?;
-            }
-        }
-        Ok(())
-    }
-
     /// Ends dockerd with SIGTERM, like `systemctl stop docker`, and waits for it.
     pub(crate) fn shut_down(&self) -> Result<()> {
         let pid = self.dockerd()?;
@@ -110,7 +107,7 @@ impl Engine {
         })
     }
 
-    /// Whether `SWARMLET_TEST_STORE=containerd` asks for containerd's image store. Engines before Docker 24 ignore this.
+    /// Whether `SWARMLET_TEST_STORE=containerd` asks for containerd's image store instead of the classic one.
     #[must_use]
     pub fn wants_containerd_store() -> bool {
         std::env::var("SWARMLET_TEST_STORE").is_ok_and(|store| store == "containerd")
@@ -145,16 +142,20 @@ impl Engine {
     ///
     /// If the engine does not answer within 5 s, or answers with an error.
     pub fn ping(&self) -> Result<()> {
+        self.get("/_ping").map(drop)
+    }
+
+    fn get(&self, path: &str) -> Result<String> {
         let mut stream = UnixStream::connect(self.socket())?;
         stream.set_read_timeout(Some(ANSWER_LIMIT))?;
-        stream.write_all(b"GET /_ping HTTP/1.1\r\nHost: engine\r\nConnection: close\r\n\r\n")?;
+        stream.write_all(format!("GET {path} HTTP/1.0\r\nHost: engine\r\n\r\n").as_bytes())?;
         let mut answer = String::new();
         stream.read_to_string(&mut answer)?;
         ensure!(
-            answer.starts_with("HTTP/1.1 200 "),
+            answer.starts_with("HTTP/1.0 200 "),
             "the engine answered {answer:?}"
         );
-        Ok(())
+        Ok(answer)
     }
 
     fn start_containerd(&self, namespace: &Namespace) -> Result<()> {
@@ -193,27 +194,20 @@ impl Engine {
         Ok(())
     }
 
-    /// Changes the setting `live-restore` for the next start of dockerd, or its next reload by SIGHUP.
+    /// Changes a key of `daemon.json` for the next start of dockerd, or its next reload by SIGHUP.
     ///
     /// # Errors
     ///
     /// If the configuration cannot be written.
-    pub fn set_live_restore(&self, is_on: bool) -> Result<()> {
-        self.live_restore.store(is_on, Ordering::Relaxed);
+    pub fn set(&self, key: &str, value: impl Into<Value>) -> Result<()> {
+        lock(&self.settings)[key] = value.into();
         self.write_configuration()
     }
 
-    /// A separate configuration, because dockerd would otherwise read the machine's. The registries of tests use plain
-    /// HTTP.
+    /// A separate configuration, because dockerd would otherwise read the machine's.
     fn write_configuration(&self) -> Result<()> {
-        let live_restore = self.live_restore.load(Ordering::Relaxed);
-        let mut configuration =
-            json!({"insecure-registries": [SWITCHED], "live-restore": live_restore});
-        if Self::wants_containerd_store() {
-            configuration["features"] = json!({"containerd-snapshotter": true});
-        }
         let path = self.directory.join("daemon.json");
-        Ok(fs::write(path, configuration.to_string())?)
+        Ok(fs::write(path, lock(&self.settings).to_string())?)
     }
 
     fn start_dockerd(&self, namespace: &Namespace) -> Result<()> {
@@ -262,9 +256,9 @@ fn awake(child: &mut Option<Child>) -> Result<bool> {
     Ok(true)
 }
 
-/// A panic of a test cannot damage the process handle, so a poisoned lock is safe to use.
-fn lock(child: &Mutex<Option<Child>>) -> MutexGuard<'_, Option<Child>> {
-    child.lock().unwrap_or_else(PoisonError::into_inner)
+/// A panic of a test cannot damage a process handle or the settings, so a poisoned lock is safe to use.
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// The last lines of a log, for an error message.

@@ -14,7 +14,9 @@ use rustix::process::{Pid, Signal};
 use serde_json::Value;
 
 use crate::{
-    Engine, Image, Namespace, Output, Process, cleanup, command, engine,
+    Engine, Image, Namespace, Output, Process, cleanup, command,
+    disk::Disk,
+    engine,
     process::processes,
     swarmlet_binary,
     units::{self, Units},
@@ -27,7 +29,7 @@ const COMMAND_LIMIT: Duration = Duration::from_secs(120);
 /// The nft table with the rules that cut the host off from others.
 const FAULTS: &str = "swarmlet_faults";
 
-/// The program would forward published ports to the containers of an earlier test. Its other attachments end with their veths.
+/// The program would forward published ports to the containers from before a reset. Its other attachments end with their veths.
 const REMOVE_KERNEL_PATH: &str =
     "tc qdisc delete dev eth0 clsact; rm -rf /sys/fs/bpf/swarmlet-path*";
 
@@ -40,6 +42,8 @@ pub struct Host {
     first_address: Ipv4Addr,
     address: Mutex<Ipv4Addr>,
     engine: Engine,
+    /// `None` for a host whose files survive everything.
+    disk: Option<Disk>,
     units: Units,
     spawned: Mutex<Vec<Child>>,
 }
@@ -48,6 +52,7 @@ impl Host {
     /// Starts the engine in `namespace` and imports `image` into it.
     pub(crate) fn start(
         namespace: Namespace,
+        disk: Option<Disk>,
         address: Ipv4Addr,
         run: &str,
         image: &ImportedFrom,
@@ -59,6 +64,7 @@ impl Host {
             first_address: address,
             address: Mutex::new(address),
             engine,
+            disk,
             spawned: Mutex::default(),
         };
         fs::create_dir_all(host.data_directory())?;
@@ -86,9 +92,8 @@ impl Host {
         import
             .args(image.image.import_arguments()?)
             .stdin(File::open(image.archive)?);
-        command::run(import, &self.commands(), COMMAND_LIMIT)?
-            .success()
-            .map(drop)
+        command::run(import, &self.commands(), COMMAND_LIMIT)?.success()?;
+        self.sync()
     }
 
     /// The host name: `host1`, `host2` …
@@ -130,10 +135,36 @@ impl Host {
         &self.engine
     }
 
-    /// The directory with swarmlet's state on this host.
+    /// The directory with swarmlet's state on this host, by a path that this process and the host can read.
     #[must_use]
     pub fn data_directory(&self) -> PathBuf {
+        let own = self.own_data_directory();
+        match self.disk {
+            Some(_) => self.namespace.outside(&own),
+            None => own,
+        }
+    }
+
+    fn own_data_directory(&self) -> PathBuf {
         self.namespace.directory().join("data")
+    }
+
+    /// Where the host has mounted its [disk](crate::Hosts::start_with_disks).
+    #[must_use]
+    pub fn disk_directory(&self) -> PathBuf {
+        Disk::mount_point(&self.namespace)
+    }
+
+    /// Writes everything to the host's disk, if it has one. What a test has prepared then survives a power cut.
+    ///
+    /// # Errors
+    ///
+    /// If the disk refuses.
+    pub fn sync(&self) -> Result<()> {
+        if self.disk.is_some() {
+            rustix::fs::syncfs(File::open(self.data_directory())?)?;
+        }
+        Ok(())
     }
 
     /// swarmlet's control socket on this host.
@@ -154,7 +185,7 @@ impl Host {
                 "DOCKER_CONFIG",
                 self.namespace.directory().join("docker-config"),
             )
-            .env("SWARMLET_DATA_DIR", self.data_directory())
+            .env("SWARMLET_DATA_DIR", self.own_data_directory())
             .env(
                 "DOCKER_HOST",
                 format!("unix://{}", self.engine.socket().display()),
@@ -411,10 +442,7 @@ impl Host {
     /// If `/proc` cannot be read.
     pub fn guests(&self) -> Result<Vec<Process>> {
         let own = |process: &Process| {
-            process.network == Some(self.namespace.network())
-                && process.pid != self.namespace.holder()
-                && !process.zombie
-                && !process.was_started_with(engine::ROLE.0, engine::ROLE.1)
+            self.has(process) && !process.was_started_with(engine::ROLE.0, engine::ROLE.1)
         };
         Ok(processes()?.into_iter().filter(own).collect())
     }
@@ -429,11 +457,6 @@ impl Host {
         self.engine.start_again(&self.namespace)
     }
 
-    /// Pauses the engine while no test uses the host. [`restart_engine`](Self::restart_engine) resumes it.
-    pub(crate) fn pause_engine(&self) -> Result<()> {
-        self.engine.pause()
-    }
-
     /// Stops the engine like systemd does, which also stops its containers.
     /// [`restart_engine`](Self::restart_engine) starts it again.
     ///
@@ -444,19 +467,57 @@ impl Host {
         self.engine.shut_down()
     }
 
-    /// Simulates a power failure: kills daemon, balancer, engine and containers at once, and
-    /// keeps the files on disk. [`restart_engine`](Self::restart_engine) starts the engine
-    /// again.
+    /// Simulates a power failure: kills daemon, balancer, engine and containers at once. A host with a
+    /// [disk](crate::Hosts::start_with_disks) loses what it has not synced, so a test in which the host returns needs one.
+    /// [`restart_engine`](Self::restart_engine) starts the engine again.
     ///
     /// # Errors
     ///
-    /// If a process cannot be killed.
+    /// If a process cannot be killed, or the disk cannot be shut down.
     pub fn pull_the_plug(&self) -> Result<()> {
-        self.signal(self.engine.dockerd()?, Signal::KILL)?;
-        cleanup::kill_until_gone(&format!("guests of {}", self.name()), || self.guests())?;
-        cleanup::kill_until_gone(&format!("containers of {}", self.name()), || {
-            cleanup::group_members(self.engine.control_group())
-        })
+        Self::stop_processes(&[self])?;
+        Self::lose_power(&[self])
+    }
+
+    pub(crate) fn stop_processes(hosts: &[&Self]) -> Result<()> {
+        let found: Vec<_> = hosts
+            .iter()
+            .map(|host| host.processes())
+            .collect::<Result<_>>()?;
+        let mut all = found.iter().flatten();
+        all.try_for_each(|process| cleanup::signal(process, Signal::STOP))
+    }
+
+    pub(crate) fn lose_power(hosts: &[&Self]) -> Result<()> {
+        let disks = hosts
+            .iter()
+            .filter_map(|host| Some((host.disk.as_ref()?, &host.namespace)));
+        for (disk, namespace) in disks.clone() {
+            disk.shut_down(namespace)?;
+        }
+        for host in hosts {
+            cleanup::kill_until_gone(&format!("processes of {}", host.name()), || {
+                host.processes()
+            })?;
+        }
+        for (disk, namespace) in disks {
+            disk.mount_again(namespace)?;
+        }
+        Ok(())
+    }
+
+    /// The processes of the host and of its containers.
+    fn processes(&self) -> Result<Vec<Process>> {
+        let mut all = processes()?;
+        all.retain(|process| self.has(process));
+        all.extend(cleanup::group_members(self.engine.control_group())?);
+        Ok(all)
+    }
+
+    fn has(&self, process: &Process) -> bool {
+        process.network == Some(self.namespace.network())
+            && process.pid != self.namespace.holder()
+            && !process.zombie
     }
 
     /// Restores the host's initial state: no swarmlet, no containers, no volumes, no state, no
@@ -487,17 +548,17 @@ impl Host {
         self.restart_engine()?;
         self.remove_all(&["ps", "--all", "--quiet"], &["rm", "--force", "--volumes"])?;
         self.remove_all(&["volume", "ls", "--quiet"], &["volume", "rm", "--force"])?;
-        // Each self-test makes an image, and only the node's record knows that it must go.
-        self.remove_all(
-            &["images", "--quiet", "swarmlet.local/selftest"],
-            &["rmi", "--force"],
-        )?;
         let networks = ["network", "ls", "--quiet", "--filter", "type=custom"];
         self.remove_all(&networks, &["network", "rm"])?;
-        remove_if_there(fs::remove_dir_all(self.data_directory()))?;
+        // The directory itself may be a mount point.
+        let data = self.own_data_directory();
+        self.run(
+            "find",
+            &[&data.to_string_lossy(), "-mindepth", "1", "-delete"],
+        )?
+        .success()?;
         remove_if_there(fs::remove_file(self.socket()))?;
         remove_if_there(fs::remove_file(self.journal()))?;
-        fs::create_dir_all(self.data_directory())?;
         Ok(())
     }
 

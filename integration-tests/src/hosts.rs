@@ -6,6 +6,7 @@ use anyhow::{Context, Result, anyhow, ensure};
 
 use crate::{
     Host, Image, Namespace, Registry, cleanup,
+    disk::Disk,
     host::ImportedFrom,
     run::{Clock, Run},
 };
@@ -43,6 +44,23 @@ impl Hosts {
     ///
     /// Without root, if a program is missing, or if an engine does not start.
     pub fn start(count: u8, image: &Image) -> Result<Self> {
+        Self::start_with(count, image, |_| Ok(None))
+    }
+
+    /// Like [`start`](Self::start), but a host loses what it has not synced when it [loses power](Host::pull_the_plug).
+    ///
+    /// # Errors
+    ///
+    /// Also if the machine has no loop devices.
+    pub fn start_with_disks(count: u8, image: &Image) -> Result<Self> {
+        Self::start_with(count, image, |namespace| Disk::create(namespace).map(Some))
+    }
+
+    fn start_with(
+        count: u8,
+        image: &Image,
+        disk: fn(&Namespace) -> Result<Option<Disk>>,
+    ) -> Result<Self> {
         check_prerequisites()?;
         ensure!(
             (1..=200).contains(&count),
@@ -72,7 +90,8 @@ impl Hosts {
             let address = Ipv4Addr::new(10, 99, 0, number);
             let namespace = Namespace::create(&run.name, &name, &run.directory.join(&name))?;
             plug(&switch, &namespace, address)?;
-            Host::start(namespace, address, &run.name, &image)
+            let disk = disk(&namespace)?;
+            Host::start(namespace, disk, address, &run.name, &image)
                 .with_context(|| format!("cannot start {name}"))
         };
         let hosts = thread::scope(|scope| {
@@ -94,8 +113,8 @@ impl Hosts {
         })?;
         clock.lap(&format!("{count} hosts with engines and image"));
         // Write pending data of an earlier build to disk first, because this would slow down the
-        // measurements.
-        rustix::fs::sync();
+        // measurements. `sync` would also save what the hosts of another test are about to lose.
+        rustix::fs::syncfs(fs::File::open(&run.directory)?)?;
         clock.lap("disks at rest");
         Ok(Self {
             hosts,
@@ -136,6 +155,20 @@ impl Hosts {
         self.on_each(|host| self.connect(host).and_then(|()| host.reset()))?;
         clock.lap("reset");
         Ok(())
+    }
+
+    /// Takes the power from several hosts at the same moment. Their cables go first, so that no peer sees a connection
+    /// close. [`connect`](Self::connect) and [`Host::restart_engine`] begin their boot.
+    ///
+    /// # Errors
+    ///
+    /// Like [`Host::pull_the_plug`].
+    pub fn cut_power(&self, hosts: &[&Host]) -> Result<()> {
+        Host::stop_processes(hosts)?;
+        for host in hosts {
+            self.disconnect(host)?;
+        }
+        Host::lose_power(hosts)
     }
 
     /// Does the same on all hosts in parallel. Waits for all of them before it returns the first error.

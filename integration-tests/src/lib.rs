@@ -14,9 +14,12 @@
 //! Start reading at [`Hosts`], then [`Host`]. `tests/clusters/harness.rs` shows how to
 //! use them, without swarmlet.
 
+pub mod admission;
 mod binary;
 pub mod cleanup;
 mod command;
+mod dice;
+mod disk;
 mod dns;
 mod engine;
 mod host;
@@ -33,17 +36,19 @@ mod packages;
 mod process;
 mod reboots;
 mod registry;
+mod release;
 mod request;
 mod run;
-mod shared;
 #[cfg(test)]
 mod time_limit_tests;
 pub mod units;
 pub mod volume_disk;
 mod wait;
 
+pub use admission::{alone, busy};
 pub use binary::{reachable, sibling_binary, swarmlet_binary};
 pub use command::Output;
+pub use dice::Dice;
 pub use dns::NameServer;
 pub use engine::Engine;
 pub use host::Host;
@@ -57,8 +62,8 @@ pub use namespace::Namespace;
 pub use process::{Process, processes, resident_bytes};
 pub use reboots::Reboots;
 pub use registry::{Asked, Registry};
+pub use release::{LAST_RELEASE, released_program, unpack_release};
 pub use run::Run;
 pub use rustix::process::{Pid, Signal};
-pub use shared::{Alone, SharedHosts, alone};
 pub use swarmlet_test_support::{seed::seed, time_limit};
 pub use wait::wait_until;

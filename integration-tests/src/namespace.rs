@@ -120,6 +120,13 @@ impl Namespace {
         &self.directory
     }
 
+    /// The path at which this process sees a file of these namespaces, even on a mount that only they have.
+    #[must_use]
+    pub fn outside(&self, path: &Path) -> PathBuf {
+        let root = format!("/proc/{}/root", self.holder().as_raw_nonzero());
+        Path::new(&root).join(path.strip_prefix("/").unwrap_or(path))
+    }
+
     /// The process that holds the namespaces. To enter them by hand: `nsenter -t PID -n -m
     /// -u`.
     #[must_use]

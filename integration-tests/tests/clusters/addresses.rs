@@ -13,8 +13,7 @@ use crate::{
 
 /// Each host gets a further interface `vpn0` in the same network, with the address `PREFIX` + its number + `SUFFIX`.
 fn with_second_interface(hosts: u8, prefix: &str, suffix: &str) -> Result<Cluster> {
-    let mut cluster = Cluster::of(hosts)?;
-    cluster.hosts.do_not_reuse();
+    let cluster = Cluster::of(hosts)?;
     for (host, number) in cluster.hosts.iter().zip(1..) {
         let add = "ip link add vpn0 link eth0 type macvlan && ip link set vpn0 up && ip address add dev vpn0";
         script(host, &format!("{add} {prefix}{number}{suffix}"))?;

@@ -1,11 +1,10 @@
-//! A swarm on the shared hosts: made as a user makes it, and asked as a user
+//! A swarm on hosts: made as a user makes it, and asked as a user
 //! and a client ask.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs,
     net::SocketAddr,
-    sync::{Mutex, MutexGuard, PoisonError},
     thread,
     time::{Duration, Instant},
 };
@@ -13,7 +12,7 @@ use std::{
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 use swarmlet_integration_tests::{
-    Alone, Host, Hosts, Image, Load, LoadReport, Output, Pid, SharedHosts, Signal, swarmlet_binary,
+    Host, Hosts, Image, Load, LoadReport, Output, Pid, Signal, admission, swarmlet_binary,
     wait_until,
 };
 
@@ -30,15 +29,10 @@ const DAEMON_LOG: &str = "daemon";
 /// Lines of each log that a failed test prints.
 const KEPT_LINES: usize = 30;
 
-/// The hosts that the tests of a binary share, three mostly, of which none, some or all are nodes
-/// of a swarm.
+/// The hosts of a test, three mostly, of which none, some or all are nodes of a swarm.
 pub(crate) struct Cluster {
-    pub(crate) hosts: SharedHosts,
-    _programs: Option<MutexGuard<'static, ()>>,
+    pub(crate) hosts: Hosts,
 }
-
-/// Databases, queues and their clients use more processor time than other tests, so only one test at a time runs them.
-static PROGRAMS: Mutex<()> = Mutex::new(());
 
 /// One line of `service ps --format json`.
 #[derive(Clone, Debug)]
@@ -65,17 +59,16 @@ impl Cluster {
 
     /// So many hosts without a swarm.
     pub(crate) fn of(hosts: u8) -> Result<Self> {
-        let hosts = Hosts::shared(hosts, &Image::whoami()?)?;
-        for host in hosts.iter() {
-            // Another test's, with nothing that would help to understand this one.
-            if host.log(DAEMON_LOG).exists() {
-                fs::remove_file(host.log(DAEMON_LOG))?;
-            }
-        }
-        Ok(Self {
-            hosts,
-            _programs: None,
-        })
+        admission::normal();
+        let hosts = Hosts::start(hosts, &Image::whoami()?)?;
+        Ok(Self { hosts })
+    }
+
+    /// Hosts without a swarm that lose what they have not synced when they lose power.
+    pub(crate) fn with_disks(hosts: u8) -> Result<Self> {
+        admission::normal();
+        let hosts = Hosts::start_with_disks(hosts, &Image::whoami()?)?;
+        Ok(Self { hosts })
     }
 
     /// Three hosts without a swarm, with the image [`programs`](Image::programs).
@@ -85,24 +78,22 @@ impl Cluster {
 
     /// The same with another image of busy programs.
     pub(crate) fn with_image(image: &Image) -> Result<Self> {
-        // Before the hosts, which other tests can use meanwhile.
-        let programs = PROGRAMS.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut cluster = Self::without_swarm()?;
-        cluster._programs = Some(programs);
-        cluster.hosts.import(image)?;
-        Ok(cluster)
-    }
-
-    /// The same for a test that is alone. It must not wait for [`PROGRAMS`], whose holder waits for its end.
-    pub(crate) fn alone_with_programs(_: &Alone) -> Result<Self> {
+        admission::busy();
         let cluster = Self::without_swarm()?;
-        cluster.hosts.import(&Image::programs()?)?;
+        cluster.hosts.import(image)?;
         Ok(cluster)
     }
 
     /// A swarm of three nodes, the first `managers` of them managers.
     pub(crate) fn start(managers: usize) -> Result<Self> {
         let cluster = Self::without_swarm()?;
+        cluster.make_swarm(managers)?;
+        Ok(cluster)
+    }
+
+    /// Like [`Self::start`], on hosts [with disks](Self::with_disks).
+    pub(crate) fn start_with_disks(managers: usize) -> Result<Self> {
+        let cluster = Self::with_disks(3)?;
         cluster.make_swarm(managers)?;
         Ok(cluster)
     }
@@ -351,6 +342,13 @@ impl Cluster {
         })
     }
 
+    /// Boots a host after [`Hosts::cut_power`].
+    pub(crate) fn power_on(&self, host: &Host) -> Result<()> {
+        self.hosts.connect(host)?;
+        host.restart_engine()?;
+        self.start_daemon(host).map(drop)
+    }
+
     /// Starts the daemon of a host again, as a service manager does.
     pub(crate) fn start_daemon(&self, host: &Host) -> Result<Pid> {
         host.spawn(DAEMON_LOG, swarmlet_binary()?, &["daemon"])
@@ -358,7 +356,7 @@ impl Cluster {
 }
 
 impl Drop for Cluster {
-    /// What a failed test leaves to read, since the hosts are reset before the next one.
+    /// What a failed test leaves to read, since its hosts are removed.
     fn drop(&mut self) {
         if !thread::panicking() {
             return;

@@ -17,7 +17,7 @@ use std::{
 };
 
 use anyhow::{Context, Result, ensure};
-use swarmlet_integration_tests::{NameServer, alone, swarmlet_binary};
+use swarmlet_integration_tests::{NameServer, swarmlet_binary};
 
 use crate::{cluster::Cluster, images::derive_image};
 
@@ -42,8 +42,6 @@ fn containers_see_the_same_as_under_compose() -> Result<()> {
         return Ok(());
     }
     install("compose")?;
-    // So many containers would make other tests miss their time limits.
-    let _alone = alone()?;
     let cluster = Cluster::without_swarm()?;
     let printer = [Ipv4Addr::new(192, 0, 2, 9)];
     let _names = NameServer::start(cluster.hosts.client(), "printer.office.test", &printer)?;

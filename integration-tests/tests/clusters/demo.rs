@@ -33,8 +33,7 @@ fn check(host: &Host, variables: &[&str], expected: &str) -> Result<()> {
 
 #[test]
 fn ten_tasks_answer_through_three_nodes_and_nothing_stays() -> Result<()> {
-    let mut cluster = Cluster::of(1)?;
-    cluster.hosts.do_not_reuse();
+    let cluster = Cluster::of(1)?;
     let host = &cluster.hosts[0];
     host.run("mkdir", &["/dev/shm/demo"])?.success()?;
     check(host, &[], "the tasks are containers")?;

@@ -1,9 +1,9 @@
-//! What differs between versions of Docker. `make test-sid-engine` runs these tests on a new engine.
+//! What differs between versions of Docker. `make test-engine` runs these tests on another engine.
 
 use std::{collections::BTreeSet, path::Path};
 
-use anyhow::{Result, ensure};
-use swarmlet_integration_tests::{Engine, Image, Registry, wait_until};
+use anyhow::ensure;
+use swarmlet_integration_tests::{Image, Registry, wait_until};
 
 use crate::cluster::{Cluster, LATER, script};
 use crate::network::members;
@@ -15,21 +15,9 @@ fn busybox() -> Image {
     Image::new("busybox", Path::new("/bin/busybox"), &["sleep", "999"])
 }
 
-/// Two hosts that no later test gets.
-fn two_hosts() -> Result<Cluster> {
-    let mut cluster = Cluster::of(2)?;
-    cluster.hosts.do_not_reuse();
-    let status = script(&cluster.hosts[0], "docker info -f '{{.DriverStatus}}'")?;
-    ensure!(
-        status.contains("io.containerd.snapshotter") || !Engine::wants_containerd_store(),
-        "the engine has ignored the containerd store: {status}"
-    );
-    Ok(cluster)
-}
-
 #[test]
 fn eth0_is_in_the_main_network_and_takes_sysctls() {
-    let cluster = two_hosts().unwrap();
+    let cluster = Cluster::of(2).unwrap();
     cluster.hosts.import(&busybox()).unwrap();
     cluster.make_swarm(1).unwrap();
     let first = &cluster.hosts[0];
@@ -66,7 +54,7 @@ fn eth0_is_in_the_main_network_and_takes_sysctls() {
 /// The containerd store does not download a layer that it has unpacked from a stored image.
 #[test]
 fn a_node_that_has_loaded_an_image_pushes_its_base_and_builds_on_it() {
-    let cluster = two_hosts().unwrap();
+    let cluster = Cluster::of(2).unwrap();
     cluster.make_swarm(2).unwrap();
     let (first, second) = (&cluster.hosts[0], &cluster.hosts[1]);
     let registry = Registry::start(first.namespace(), first.address(), 5000).unwrap();
@@ -90,7 +78,7 @@ fn a_node_that_has_loaded_an_image_pushes_its_base_and_builds_on_it() {
 
 #[test]
 fn doctor_names_what_the_firewall_of_an_engine_lacks_or_drops() {
-    let cluster = two_hosts().unwrap();
+    let cluster = Cluster::of(2).unwrap();
     let (first, second) = (&cluster.hosts[0], &cluster.hosts[1]);
     let without_iptables = format!(
         "export PATH=/usr/bin:/bin; s init --advertise-addr {}",

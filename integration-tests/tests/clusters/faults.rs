@@ -14,7 +14,7 @@ mod disks;
 mod engine;
 mod explained;
 mod headless;
-mod history;
+pub(crate) mod history;
 mod hosts;
 pub(crate) mod limits;
 mod loss;

@@ -270,8 +270,7 @@ impl Story<'_> {
 
 #[test]
 fn an_application_goes_from_source_to_running_without_a_registry() {
-    let mut cluster = Cluster::of(4).unwrap();
-    cluster.hosts.do_not_reuse();
+    let cluster = Cluster::of(4).unwrap();
     let hosts = &cluster.hosts;
     let address = hosts[0].address().to_string();
     cluster

@@ -60,7 +60,7 @@ fn reachable(client: &Host, server: &Host, name: &str) -> Result<()> {
 
 #[test]
 fn containers_are_reached_across_hosts_until_they_are_cut_off() {
-    let hosts = Hosts::shared(2, &image()).unwrap();
+    let hosts = Hosts::start(2, &image()).unwrap();
     let (one, two) = (&hosts[0], &hosts[1]);
     let (name_one, name_two) = (run_container(one).unwrap(), run_container(two).unwrap());
     assert_ne!(name_one, name_two);
@@ -90,7 +90,7 @@ fn containers_are_reached_across_hosts_until_they_are_cut_off() {
 
 #[test]
 fn a_one_way_cut_loses_packets_in_one_direction() {
-    let hosts = Hosts::shared(2, &image()).unwrap();
+    let hosts = Hosts::start(2, &image()).unwrap();
     let (one, two) = (&hosts[0], &hosts[1]);
     one.drop_from(two.address()).unwrap();
     // Answers to pings of either side would have to pass in both directions:
@@ -113,7 +113,7 @@ fn a_one_way_cut_loses_packets_in_one_direction() {
 
 #[test]
 fn load_is_counted_by_who_answered() {
-    let hosts = Hosts::shared(2, &image()).unwrap();
+    let hosts = Hosts::start(2, &image()).unwrap();
     let (one, two) = (&hosts[0], &hosts[1]);
     let (name_one, name_two) = (run_container(one).unwrap(), run_container(two).unwrap());
     reachable(two, one, &name_one).unwrap();
@@ -161,7 +161,7 @@ fn load_is_counted_by_who_answered() {
 
 #[test]
 fn a_host_is_reset() {
-    let hosts = Hosts::shared(2, &image()).unwrap();
+    let hosts = Hosts::start(2, &image()).unwrap();
     let host = &hosts[0];
     run_container(host).unwrap();
     let sleeper = host.spawn("sleeper", "sleep", &["infinity"]).unwrap();

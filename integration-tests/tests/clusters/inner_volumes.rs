@@ -1,9 +1,9 @@
 //! The data of an image's `VOLUME` below a mount survives, also that of tasks which the last release has started.
 
-use swarmlet_integration_tests::{Host, swarmlet_binary, wait_until};
+use swarmlet_integration_tests::{Host, released_program, swarmlet_binary, wait_until};
 
 use crate::cluster::{Cluster, LATER, script};
-use crate::upgrade::{FORMAT_4, FORMAT_5, release, run, switch};
+use crate::upgrade::{FORMAT_4, FORMAT_5, run, switch};
 
 /// `rows` prints the lines of `/data/db/rows` on one line. The image has the line `image`, and only its user may write.
 /// With these names of images, no engine asks Docker Hub.
@@ -110,7 +110,10 @@ fn data_that_cannot_be_in_its_mount_stays_on_its_node() {
 
 #[test]
 fn the_data_of_tasks_of_the_last_release_is_carried_over() {
-    let (old, new) = (release(FORMAT_4).unwrap(), swarmlet_binary().unwrap());
+    let (old, new) = (
+        released_program(FORMAT_4).unwrap(),
+        swarmlet_binary().unwrap(),
+    );
     let cluster = Cluster::without_swarm().unwrap();
     let (first, second) = (&cluster.hosts[0], &cluster.hosts[1]);
     run(
@@ -219,7 +222,10 @@ deploy() { s stack deploy -c names.yaml "$@" shop; }
 
 #[test]
 fn a_volume_that_had_an_empty_name_keeps_its_task_until_it_is_saved() {
-    let (old, new) = (release(FORMAT_5).unwrap(), swarmlet_binary().unwrap());
+    let (old, new) = (
+        released_program(FORMAT_5).unwrap(),
+        swarmlet_binary().unwrap(),
+    );
     let cluster = Cluster::without_swarm().unwrap();
     let host = &cluster.hosts[0];
     run(

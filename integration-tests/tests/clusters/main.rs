@@ -1,7 +1,7 @@
 //! Everything that runs on hosts with real engines: network namespaces that share this machine. Needs root.
 //!
-//! One program contains all of these tests, so that they share hosts, and so that one place decides how many of them run
-//! at the same time (`src/shared.rs`). Each test has hosts in their initial state: see [`cluster::Cluster`].
+//! One program contains all of these tests, because each further program makes every build longer. `run-tests` starts it
+//! once for each test, and each test has new hosts: see [`cluster::Cluster`].
 
 // Clippy does not treat helpers of tests as tests, but a panic here is a failed test too.
 #![allow(clippy::unwrap_used)]

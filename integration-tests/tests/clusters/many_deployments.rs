@@ -32,8 +32,7 @@ services:
 
 #[test]
 fn disk_use_stops_growing_and_a_rollback_works() {
-    let mut cluster = Cluster::of(3).unwrap();
-    cluster.hosts.do_not_reuse();
+    let cluster = Cluster::of(3).unwrap();
     check(&cluster).unwrap();
 }
 

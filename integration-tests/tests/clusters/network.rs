@@ -317,9 +317,7 @@ fn start_peers(cluster: &Cluster) -> Result<()> {
 
 #[test]
 fn containers_reach_each_other() {
-    let mut cluster = Cluster::of(2).unwrap();
-    // The test prunes the images and flushes the rules of the engines.
-    cluster.hosts.do_not_reuse();
+    let cluster = Cluster::of(2).unwrap();
     open_only_two_ports(&cluster).unwrap();
     start_peers(&cluster).unwrap();
     a_service_is_reached_by_name(&cluster).unwrap();

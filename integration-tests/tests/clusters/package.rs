@@ -15,7 +15,7 @@ use std::{thread, time::Duration};
 use anyhow::{Result, ensure};
 use machine::{Machine, SOON, build};
 use swarmlet_integration_tests::{
-    Hosts, Image, Load, SharedHosts, measured::at_most, swarmlet_binary, wait_until,
+    Hosts, Image, Load, admission, measured::at_most, swarmlet_binary, wait_until,
 };
 
 /// How long the load goes on after an upgrade.
@@ -23,8 +23,9 @@ const AFTERWARDS: Duration = Duration::from_secs(2);
 
 const SERVICE: &str = "swarmlet service create --name ng --replicas 2 -p 80:80 whoami";
 
-fn host() -> SharedHosts {
-    Hosts::shared(1, &Image::whoami().unwrap()).unwrap()
+fn host() -> Hosts {
+    admission::normal();
+    Hosts::start(1, &Image::whoami().unwrap()).unwrap()
 }
 
 /// Makes a swarm with a service and waits until clients are answered.

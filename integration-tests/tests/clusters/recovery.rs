@@ -14,10 +14,10 @@ mod shop;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use swarmlet_integration_tests::wait_until;
+use swarmlet_integration_tests::{released_program, wait_until};
 
 use crate::cluster::LATER;
-use crate::upgrade::{FORMAT_3, release};
+use crate::upgrade::FORMAT_3;
 use shop::{IMAGE, MARIADB, POSTGRES, ROOT, Shop};
 
 #[test]
@@ -126,7 +126,7 @@ fn a_shrunk_backup_is_reported_for_as_long_as_the_larger_one_is_kept() -> Result
 
 #[test]
 fn backups_of_version_0_2_are_restored() -> Result<()> {
-    let old = release(FORMAT_3)?;
+    let old = released_program(FORMAT_3)?;
     let mut shop = Shop::new(&POSTGRES)?;
     let new = std::mem::replace(&mut shop.program, old);
     shop.ok("swarmlet init --advertise-addr 10.0.0.1")?;

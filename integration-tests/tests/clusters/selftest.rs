@@ -86,7 +86,6 @@ fn summary(check: &Value) -> String {
 
 /// A cluster whose hosts have a name server, which knows the name that the self-test asks for.
 struct Tested {
-    // First, so that its port is free before the next test gets the hosts.
     _names: NameServer,
     cluster: Cluster,
 }
@@ -136,18 +135,9 @@ impl Tested {
     }
 }
 
-impl Drop for Tested {
-    fn drop(&mut self) {
-        for host in self.cluster.hosts.iter() {
-            // The next test gets the same host.
-            drop(script(host, "umount /etc/resolv.conf"));
-        }
-    }
-}
-
 #[test]
 fn sound_hosts_under_load_pass_five_times_and_other_services_notice_nothing() -> Result<()> {
-    let _alone = alone()?;
+    alone();
     let tested = Tested::start(3, 3)?;
     let (cluster, [one, two, _]) = (&tested.cluster, tested.hosts());
     cluster.serve(6)?;
@@ -208,7 +198,7 @@ fn the_leader_removes_the_test_of_a_lost_client_and_a_backup_has_none_of_it() ->
 
 #[test]
 fn a_ring_of_five_passes_and_a_paused_host_is_skipped() -> Result<()> {
-    let _alone = alone()?;
+    alone();
     let tested = Tested::start(6, 1)?;
     tested
         .cluster

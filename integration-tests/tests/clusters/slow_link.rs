@@ -28,8 +28,7 @@ const UPLOADS: &str = "swarmlet volume restore --yes rows rows.backup & restore=
 
 #[test]
 fn transfers_complete_and_a_dead_connection_ends() -> Result<()> {
-    let mut cluster = Cluster::of(2)?;
-    cluster.hosts.do_not_reuse();
+    let cluster = Cluster::of(2)?;
     let [server, own] = [&cluster.hosts[0], &cluster.hosts[1]];
     server.import(&Image::servers()?)?;
     own.import(&Image::new("base", "/bin/true".as_ref(), &[]))?;

@@ -151,8 +151,8 @@ fn copy(from: &Path, to: &Path) -> Result<()> {
 #[test]
 fn five_applications_keep_working() {
     // In parallel with another test, requests take almost as long as the drain timeout.
-    let alone = alone().unwrap();
-    let cluster = Cluster::alone_with_programs(&alone).unwrap();
+    alone();
+    let cluster = Cluster::with_programs().unwrap();
     cluster.make_swarm(3).unwrap();
     let files = cluster.hosts[0].namespace().directory().join("files");
     let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("applications");

@@ -37,9 +37,8 @@ struct Tour<'a> {
 
 #[test]
 fn an_application_is_built_released_moved_and_restored_and_survives_failures() -> Result<()> {
-    let _alone = alone()?;
-    let mut cluster = Cluster::without_swarm()?;
-    cluster.hosts.do_not_reuse();
+    alone();
+    let cluster = Cluster::without_swarm()?;
     let tour = timed("three machines", || Tour::prepare(&cluster))?;
     tour.tell().inspect_err(|_| tour.print_logs())
 }

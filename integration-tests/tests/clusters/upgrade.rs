@@ -4,12 +4,11 @@ mod stack;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
-use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::path::Path;
 
-use anyhow::{Result, ensure};
+use anyhow::Result;
 use swarmlet_integration_tests::{
-    Host, Image, Signal, alone, reachable, swarmlet_binary, wait_until,
+    Host, Image, LAST_RELEASE, Signal, alone, released_program, swarmlet_binary, wait_until,
 };
 
 use crate::cluster::{Cluster, LATER, SOON, json_lines, text};
@@ -22,7 +21,7 @@ pub(crate) const FORMAT_2: &str = "7270d053";
 pub(crate) const FORMAT_3: &str = "a314a1f3";
 /// Version 0.3.0.
 pub(crate) const FORMAT_4: &str = "7d2f6e97";
-/// Version 0.4.0, the last release.
+/// Version 0.4.0.
 pub(crate) const FORMAT_5: &str = "5e13478f";
 
 /// Flags of `service create` that version 0.1.0 does not know.
@@ -59,14 +58,6 @@ volumes: {data: }
 secrets:
   password: {file: ./password.txt}
 "#;
-
-pub(crate) fn release(commit: &str) -> Result<PathBuf> {
-    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("build-release");
-    let mut build = Command::new(script);
-    let built = build.arg(commit).stderr(Stdio::inherit()).output()?;
-    ensure!(built.status.success(), "cannot build the release {commit}");
-    reachable(String::from_utf8(built.stdout)?.trim().into())
-}
 
 /// Types a command that must succeed.
 pub(crate) fn run(host: &Host, program: &Path, line: &str) -> Result<String> {
@@ -145,15 +136,23 @@ fn check_still_running(cluster: &Cluster, before: &BTreeMap<String, String>) {
 
 /// Runs a story on a cluster of a release. It panics while the cluster exists, which then prints its logs.
 fn check(commit: &str, story: fn(&Cluster, &Path, &Path) -> Result<()>) {
-    let (old, new) = (release(commit).unwrap(), swarmlet_binary().unwrap());
     // Four hosts under load need both processors.
-    let _alone = alone().unwrap();
+    alone();
+    let (old, new) = (
+        released_program(commit).unwrap(),
+        swarmlet_binary().unwrap(),
+    );
     let cluster = cluster_of(&old).unwrap();
     story(&cluster, &old, &new).unwrap();
 }
 
 #[test]
 fn hosts_of_the_last_release_are_upgraded_one_by_one_under_load() {
+    check(LAST_RELEASE.0, stack::from_format_6);
+}
+
+#[test]
+fn hosts_of_format_5_are_upgraded_one_by_one_under_load() {
     check(FORMAT_5, stack::from_format_5);
 }
 

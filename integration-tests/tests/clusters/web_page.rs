@@ -5,14 +5,13 @@ use std::io::{BufRead, BufReader};
 use std::process::Stdio;
 
 use anyhow::{Context, Result, ensure};
-use swarmlet_integration_tests::{alone, swarmlet_binary};
+use swarmlet_integration_tests::swarmlet_binary;
 
 use crate::cluster::Cluster;
 
 #[test]
 fn a_browser_follows_the_cluster() -> Result<()> {
-    let alone = alone()?;
-    let cluster = Cluster::alone_with_programs(&alone)?;
+    let cluster = Cluster::with_programs()?;
     cluster.make_swarm(1)?;
     let mut browser = cluster.hosts[0]
         .command("timeout")

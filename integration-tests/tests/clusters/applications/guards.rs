@@ -3,7 +3,7 @@
 use std::fs;
 
 use anyhow::{Context, Result, ensure};
-use swarmlet_integration_tests::{CLIENT, Signal, swarmlet_binary, wait_until};
+use swarmlet_integration_tests::{CLIENT, Signal, released_program, swarmlet_binary, wait_until};
 
 use super::{curl, run};
 use crate::cluster::{Cluster, LATER, SOON};
@@ -241,7 +241,7 @@ fn a_deployment_fails_while_a_host_without_its_daemon_accepts_an_old_password() 
 
 #[test]
 fn guards_and_cookies_are_refused_until_the_last_node_is_upgraded() -> Result<()> {
-    let (old, new) = (upgrade::release(FORMAT_3)?, swarmlet_binary()?);
+    let (old, new) = (released_program(FORMAT_3)?, swarmlet_binary()?);
     let cluster = Cluster::of(2)?;
     let (one, two) = (&cluster.hosts[0], &cluster.hosts[1]);
     let address = one.address();

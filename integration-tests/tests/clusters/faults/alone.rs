@@ -69,8 +69,8 @@ pub(crate) fn all_from(report: &swarmlet_integration_tests::LoadReport, service:
 
 #[test]
 fn without_any_manager_containers_come_back_and_a_rebooted_host_serves() {
-    let _alone = alone().unwrap();
-    let cluster = Cluster::start(1).unwrap();
+    alone();
+    let cluster = Cluster::start_with_disks(1).unwrap();
     two_services(&cluster);
     let known = tasks(&cluster).unwrap();
     let (manager, worker) = (&cluster.hosts[0], &cluster.hosts[1]);

@@ -1,4 +1,4 @@
-//! A clock that is wrong, and clocks that jump. These tests need a debug build, also in `SWARMLET_BIN`.
+//! A clock that is wrong, and clocks that jump. `run-tests` gives these tests the debug build, because only that has a clock to set.
 
 use std::{
     fs,
@@ -50,13 +50,6 @@ fn swarmlet(cluster: &Cluster, host: &Host, words: &[&str]) -> Result<String> {
 /// Three nodes that each have a clock of their own.
 fn with_clocks(role: &str) -> Result<Cluster> {
     let cluster = Cluster::without_swarm()?;
-    for host in cluster.hosts.iter() {
-        let clock = clock_of(&cluster, host);
-        // Another test's.
-        if clock.exists() {
-            fs::remove_file(clock)?;
-        }
-    }
     let address = cluster.hosts[0].address().to_string();
     let init = ["init", "--advertise-addr", &address];
     swarmlet(&cluster, &cluster.hosts[0], &init)?;
@@ -111,7 +104,7 @@ fn scale(cluster: &Cluster, replicas: u32) {
 
 #[test]
 fn clocks_that_jump_by_an_hour_cause_no_election_and_no_restart() {
-    let _alone = alone().unwrap();
+    alone();
     let cluster = with_clocks("manager").unwrap();
     cluster.serve(SERVING).unwrap();
     let other = ["--name", "other", "--replicas", "0", "whoami"];

@@ -39,7 +39,7 @@ fn engine_is(cluster: &Cluster, host: &str, silent: bool) -> Result<Option<()>> 
 
 #[test]
 fn an_engine_that_hangs_or_is_killed_costs_no_task_elsewhere() {
-    let _alone = alone().unwrap();
+    alone();
     let cluster = Cluster::start(1).unwrap();
     two_services(&cluster);
     for host in cluster.hosts.iter() {
@@ -143,7 +143,7 @@ fn an_engine_that_hangs_or_is_killed_costs_no_task_elsewhere() {
 /// The containers exit with 0 on SIGTERM, which must not count as the end of their tasks.
 #[test]
 fn an_engine_that_restarts_starts_its_tasks_again() {
-    let _alone = alone().unwrap();
+    alone();
     let cluster = Cluster::start(1).unwrap();
     let on_failure = ["--restart-condition", "on-failure"];
     named_service(&cluster, "a", &on_failure);
@@ -223,7 +223,7 @@ fn an_engine_that_restarts_starts_its_tasks_again() {
 
 /// Changes `live-restore` of an engine that runs.
 fn reload(host: &Host, live_restore: bool) -> Result<()> {
-    host.engine().set_live_restore(live_restore)?;
+    host.engine().set("live-restore", live_restore)?;
     host.signal(host.engine().dockerd()?, Signal::HUP)?;
     wait_until(SOON, "the reload of the engine", || {
         let shown = host.docker(&["info", "--format", "{{.LiveRestoreEnabled}}"])?;
@@ -256,9 +256,7 @@ fn end_without_engine(host: &Host, container: &str) -> Result<()> {
 
 #[test]
 fn live_restore_completes_only_a_job_that_no_shutdown_has_stopped() {
-    let mut cluster = Cluster::of(1).unwrap();
-    // The test changes the settings of the engine.
-    cluster.hosts.do_not_reuse();
+    let cluster = Cluster::of(1).unwrap();
     cluster.make_swarm(1).unwrap();
     let host = &cluster.hosts[0];
     let job = "service create --detach --name job --mode replicated-job whoami";
@@ -272,7 +270,7 @@ fn live_restore_completes_only_a_job_that_no_shutdown_has_stopped() {
             reload(host, live_restore).unwrap();
         }
         host.stop_engine().unwrap();
-        host.engine().set_live_restore(next).unwrap();
+        host.engine().set("live-restore", next).unwrap();
         host.restart_engine().unwrap();
         container = job_runs(&cluster, &container).unwrap();
     }
@@ -300,9 +298,7 @@ fn live_restore_completes_only_a_job_that_no_shutdown_has_stopped() {
 
 #[test]
 fn an_engine_that_crashes_during_a_start_does_not_pause_the_update() -> Result<()> {
-    let mut cluster = Cluster::of(1)?;
-    // A crash may leave ports allocated.
-    cluster.hosts.do_not_reuse();
+    let cluster = Cluster::of(1)?;
     cluster.make_swarm(1)?;
     let host = &cluster.hosts[0];
     script(

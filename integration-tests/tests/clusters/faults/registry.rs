@@ -107,9 +107,15 @@ fn an_image_that_is_missing_or_denied_or_stalls_harms_nothing_else() {
     .unwrap();
     let begun = Instant::now();
     let other = registry.reference("app:2");
+    // With `--detach`, because the command would watch the running tasks for 5 s, half of the bound.
     cluster
-        .create(&["--name=other", "--replicas=3", &other])
+        .create(&["--detach", "--name=other", "--replicas=3", &other])
         .unwrap();
+    wait_until(SOON, "three running tasks", || {
+        let tasks = cluster.tasks(&cluster.hosts[0], "other")?;
+        Ok((tasks.iter().filter(|task| task.is("Running")).count() == 3).then_some(()))
+    })
+    .unwrap();
     within(
         "another image of a registry that stalls runs after",
         begun.elapsed(),

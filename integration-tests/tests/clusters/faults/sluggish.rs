@@ -24,8 +24,8 @@ fn upsets(cluster: &Cluster) -> Result<Vec<String>> {
 
 #[test]
 fn large_entries_beside_a_move_at_10_mbit_cause_no_election() -> Result<()> {
-    let alone = alone()?;
-    let cluster = Cluster::alone_with_programs(&alone)?;
+    alone();
+    let cluster = Cluster::with_programs()?;
     cluster.make_swarm(3)?;
     script(
         &cluster.hosts[0],
@@ -53,7 +53,7 @@ fn large_entries_beside_a_move_at_10_mbit_cause_no_election() -> Result<()> {
 
 #[test]
 fn managers_that_run_a_tenth_of_the_time_elect_a_leader() -> Result<()> {
-    let _alone = alone()?;
+    alone();
     let cluster = Cluster::start(3)?;
     let leader = cluster.leader(&cluster.hosts[0])?;
     let others = [1, 2].map(|step| &cluster.hosts[(leader + step) % 3]);

@@ -1,14 +1,14 @@
-//! A service that is published only with `tls=`. The cluster begins with the last release, whose tasks can be reached
+//! A service that is published only with `tls=`. The cluster begins with version 0.4.0, whose tasks can be reached
 //! without TLS: this shows that the checks can fail.
 
 use std::fs;
 
 use anyhow::{Result, ensure};
-use swarmlet_integration_tests::{Host, Image, swarmlet_binary, wait_until};
+use swarmlet_integration_tests::{Host, Image, released_program, swarmlet_binary, wait_until};
 
 use super::{FILE, NAME, start_authority};
 use crate::cluster::{Cluster, LATER, SOON};
-use crate::upgrade::{FORMAT_5, release, run, switch};
+use crate::upgrade::{FORMAT_5, run, switch};
 
 const SCRIPT: &str = concat!(
     env!("CARGO_MANIFEST_DIR"),
@@ -18,7 +18,7 @@ const MARK: &str = "not-for-the-network";
 
 #[test]
 fn a_new_task_is_reached_only_with_tls_and_its_certificate_comes_by_http() -> Result<()> {
-    let (old, new) = (release(FORMAT_5)?, swarmlet_binary()?);
+    let (old, new) = (released_program(FORMAT_5)?, swarmlet_binary()?);
     let cluster = Cluster::with_image(&Image::servers()?)?;
     let (first, address) = (&cluster.hosts[0], cluster.hosts[0].address());
     run(first, &old, &format!("init --advertise-addr {address}"))?;

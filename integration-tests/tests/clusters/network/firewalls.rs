@@ -19,8 +19,7 @@ const CLOSED_PORT: u16 = 2378;
 
 #[test]
 fn containers_reach_each_other_behind_ufw_and_firewalld() {
-    let mut cluster = Cluster::of(2).unwrap();
-    cluster.hosts.do_not_reuse();
+    let cluster = Cluster::of(2).unwrap();
     let ufw = install(&cluster.hosts[0], "ufw").unwrap();
     let firewalld = install(&cluster.hosts[1], "firewalld").unwrap();
     boot_with_firewalld(&cluster.hosts[1], &firewalld).unwrap();

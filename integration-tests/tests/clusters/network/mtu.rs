@@ -19,8 +19,7 @@ networks:
 
 #[test]
 fn new_bridges_have_the_mtu_of_the_uplink_or_of_the_file() -> Result<()> {
-    let mut cluster = Cluster::of(1)?;
-    cluster.hosts.do_not_reuse();
+    let cluster = Cluster::of(1)?;
     cluster.make_swarm(1)?;
     let host = &cluster.hosts[0];
     let ip = |line: &str| {

@@ -1,4 +1,4 @@
-//! Ports on a loopback address and internal networks. The cluster begins with the last release, which has both holes:
+//! Ports on a loopback address and internal networks. The cluster begins with version 0.1.0, which has both holes:
 //! this shows that the checks can fail.
 
 use std::net::UdpSocket;
@@ -6,18 +6,23 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use swarmlet_integration_tests::{Host, Image, sibling_binary, swarmlet_binary, wait_until};
+use swarmlet_integration_tests::{
+    Host, Image, released_program, sibling_binary, swarmlet_binary, wait_until,
+};
 
 use super::{container, peer};
 use crate::cluster::{Cluster, LATER, SOON};
-use crate::upgrade::{FORMAT_2, release, run, switch};
+use crate::upgrade::{FORMAT_2, run, switch};
 
 pub(crate) const CREATE: &str = "service create --stop-signal SIGKILL --update-monitor 1s";
 const REPLACE: &str = "service update --force db";
 
 #[test]
 fn private_ports_and_internal_networks_stay_private() {
-    let (old, new) = (release(FORMAT_2).unwrap(), swarmlet_binary().unwrap());
+    let (old, new) = (
+        released_program(FORMAT_2).unwrap(),
+        swarmlet_binary().unwrap(),
+    );
     let cluster = Cluster::of(2).unwrap();
     start(&cluster, &old).unwrap();
     upgrade(&cluster, &new).unwrap();

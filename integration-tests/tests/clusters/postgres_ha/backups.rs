@@ -3,7 +3,7 @@
 use std::thread;
 
 use anyhow::{Context, Result, ensure};
-use swarmlet_integration_tests::{Signal, alone, swarmlet_binary, wait_until};
+use swarmlet_integration_tests::{Signal, swarmlet_binary, wait_until};
 
 use super::database::{Database, Member, RECOVERY_LIMIT};
 
@@ -21,7 +21,6 @@ const ROLES: &str =
 
 #[test]
 fn a_database_moves_in_and_survives_a_failed_restore_and_a_lost_cluster() {
-    let _alone = alone().unwrap();
     let database = Database::start(3).unwrap();
     move_in(&database).unwrap();
     pause_the_driver_of_a_load(&database).unwrap();

@@ -3,7 +3,7 @@
 use std::{fs, path::PathBuf, thread, time::Duration};
 
 use anyhow::{Context, Result, ensure};
-use swarmlet_integration_tests::{Host, Image, swarmlet_binary, wait_until};
+use swarmlet_integration_tests::{Host, Image, busy, swarmlet_binary, wait_until};
 
 use crate::cluster::{Cluster, json_lines, read, text};
 
@@ -53,9 +53,8 @@ impl Database {
 
     /// The cluster with the image and the project's files.
     pub(crate) fn without_stack(hosts: u8) -> Result<Self> {
-        let mut cluster = Cluster::of(hosts)?;
-        // The images take much memory.
-        cluster.hosts.do_not_reuse();
+        busy();
+        let cluster = Cluster::with_disks(hosts)?;
         let database = Self { cluster };
         database.write_project()?;
         database.build_images()?;
@@ -160,19 +159,7 @@ impl Database {
         })
     }
 
-    /// The cable goes first, so that no peer sees a connection close.
-    pub(crate) fn power_off(&self, host: &Host) -> Result<()> {
-        self.cluster.hosts.disconnect(host)?;
-        host.pull_the_plug()
-    }
-
-    pub(crate) fn power_on(&self, host: &Host) -> Result<()> {
-        self.cluster.hosts.connect(host)?;
-        host.restart_engine()?;
-        self.cluster.start_daemon(host).map(drop)
-    }
-
-    /// Each host builds the image, because a debug build of swarmlet distributes it slowly. `manual::tutorial` uses `build`.
+    /// Each host builds the image, which is faster than distributing it. `manual::tutorial` uses `build`.
     fn write_project(&self) -> Result<()> {
         fs::create_dir_all(self.project())?;
         let journals = self.journals();
@@ -195,7 +182,8 @@ impl Database {
         let words = ["build", "--tag=postgres-ha", &context.to_string_lossy()];
         let build = |host: &Host| {
             build_base_image(host)?;
-            host.docker(&words)?.success().map(drop)
+            host.docker(&words)?.success()?;
+            host.sync()
         };
         thread::scope(|scope| {
             let hosts = self.cluster.hosts.iter();

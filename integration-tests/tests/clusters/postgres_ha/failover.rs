@@ -21,7 +21,7 @@ const AFTER_PROMOTION_LIMIT: Duration = Duration::from_secs(2);
 
 #[test]
 fn planned_changes_pause_writes_briefly() {
-    let _alone = alone().unwrap();
+    alone();
     let database = Database::start(4).unwrap();
     let clients = Clients::start(&database).unwrap();
     only_the_primary_is_reached(&database).unwrap();
@@ -67,7 +67,7 @@ fn planned_changes_pause_writes_briefly() {
 
 #[test]
 fn clients_follow_the_promotion_after_a_lost_host() {
-    let _alone = alone().unwrap();
+    alone();
     let database = Database::start(4).unwrap();
     let clients = Clients::start(&database).unwrap();
     let hosts = &database.cluster.hosts;
@@ -81,9 +81,9 @@ fn clients_follow_the_promotion_after_a_lost_host() {
     clients.wait_for_all().unwrap();
 
     let (old, lost_at) = (primary_on_the_leader(&database).unwrap(), now());
-    database.power_off(old.host).unwrap();
+    database.cluster.hosts.cut_power(&[old.host]).unwrap();
     measure_failover("the leader loses power", &database, &clients, &old, lost_at).unwrap();
-    database.power_on(old.host).unwrap();
+    database.cluster.power_on(old.host).unwrap();
     database.wait_until_healthy().unwrap();
     clients.wait_for_all().unwrap();
     check_journals(&clients).unwrap();

@@ -2,8 +2,6 @@
 
 use std::fs;
 
-use swarmlet_integration_tests::alone;
-
 use super::{database::Database, guide};
 
 const OLD_STACK: &str = r#"
@@ -35,7 +33,6 @@ swarmlet stack deploy --resolve-image never
 
 #[test]
 fn a_database_moves_in_and_gets_other_settings() {
-    let _alone = alone().unwrap();
     let database = Database::without_stack(3).unwrap();
     let type_in = |lines: &str| database.type_in(lines).unwrap();
     fs::write(database.project().join("old.yaml"), OLD_STACK).unwrap();

@@ -3,7 +3,7 @@
 use std::{thread, time::Duration};
 
 use anyhow::{Context, Result, ensure};
-use swarmlet_integration_tests::{Host, alone, measured::noted, wait_until};
+use swarmlet_integration_tests::{Host, measured::noted, wait_until};
 
 use super::{
     clients::{Clients, now},
@@ -34,7 +34,6 @@ fn an_empty_member_never_replaces_the_database() {
 
 /// After each scenario, all members must be healthy, and no acknowledged row may be lost.
 fn check(scenarios: &[Scenario]) {
-    let _alone = alone().unwrap();
     let database = Database::start(4).unwrap();
     let clients = Clients::start(&database).unwrap();
     for (number, scenario) in (1..).zip(scenarios) {
@@ -77,7 +76,7 @@ fn lose_the_primary_during_a_copy(database: &Database, clients: &Clients) -> Res
         Ok(Some(new))
     })?;
     let old = database.primary()?;
-    database.power_off(old.host)?;
+    database.cluster.hosts.cut_power(&[old.host])?;
     hosts.limit_rate(None)?;
     new.exec(&["test", "!", "-e", "/data/current/base"])?;
 
@@ -86,7 +85,7 @@ fn lose_the_primary_during_a_copy(database: &Database, clients: &Clients) -> Res
     // A commit needs a standby, so the new member has completed another copy.
     clients.longest_pause(now())?;
     clients.check_rows()?;
-    database.power_on(old.host)
+    database.cluster.power_on(old.host)
 }
 
 fn lose_wal(database: &Database, _: &Clients) -> Result<()> {
@@ -106,9 +105,9 @@ fn lose_wal(database: &Database, _: &Clients) -> Result<()> {
     ensure!(count_copies(&current(database, &old)?)? > copies, "no copy");
 
     let standby = database.with_role("standby")?;
-    database.power_off(standby.host)?;
+    database.cluster.hosts.cut_power(&[standby.host])?;
     discard_wal(database)?;
-    database.power_on(standby.host)?;
+    database.cluster.power_on(standby.host)?;
     database.wait_until_healthy()?;
     let logs = current(database, &standby)?.logs()?;
     ensure!(logs.contains("cannot catch up"), "{logs}");
@@ -182,7 +181,7 @@ fn give_the_lock_to_a_lagging_standby(database: &Database, clients: &Clients) ->
 
 fn force_an_election(database: &Database, _: &Clients) -> Result<()> {
     let (old, standby) = (database.primary()?, database.with_role("standby")?);
-    database.power_off(old.host)?;
+    database.cluster.hosts.cut_power(&[old.host])?;
     let record = format!(r#"{{"leader":"{}","sync_standby":null}}"#, old.name);
     let endpoints = "--endpoints=etcd1:2379,etcd2:2379,etcd3:2379";
     wait_until(LATER, "a leader of etcd", || {
@@ -196,11 +195,11 @@ fn force_an_election(database: &Database, _: &Clients) -> Result<()> {
     ensure!(lock.is_empty(), "{lock}");
     database.type_in(&guide("No standby is known to be complete"))?;
     database.wait_for_successor(&old)?;
-    database.power_on(old.host)
+    database.cluster.power_on(old.host)
 }
 
 fn replace(database: &Database, host: &Host) -> Result<()> {
-    database.power_off(host)?;
+    database.cluster.hosts.cut_power(&[host])?;
     let cluster = &database.cluster;
     wait_until(LATER, "a node that is down", || {
         let nodes = cluster.nodes(&cluster.hosts[0])?;

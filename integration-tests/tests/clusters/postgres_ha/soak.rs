@@ -7,7 +7,8 @@
 //! | 4 | worker, with members | all |
 //! | 5 | worker | all |
 //!
-//! After each round of faults, the cluster must converge without help, and have every acknowledged row.
+//! After each round of faults, the cluster must converge without help, and have every acknowledged row. Before the
+//! first round and after the last, all hosts lose power at once.
 
 mod fault;
 mod nemesis;
@@ -85,25 +86,18 @@ fn run(
     minutes: u64,
     figures: &mut Figures,
 ) -> Result<()> {
+    nemesis.cut_all_power()?;
+    recover(database, clients, nemesis, figures)?;
     let end = Instant::now() + Duration::from_secs(60 * minutes);
     figures.usage.push(Usage::measure(database)?);
     while Instant::now() < end {
         nemesis.run_until(end.min(Instant::now() + ROUND))?;
-        let healed_at = Instant::now();
-        let converged = converge(database, clients).context("the cluster does not converge");
-        let took = healed_at.elapsed();
-        // Lost rows matter more, so they are reported first.
-        if converged.is_ok() || database.query("").is_ok() {
-            figures.primary_changes = clients.primary_changes()?;
-            figures.checked_rows = clients.check_rows()?;
-        }
-        converged?;
-        figures.convergence.push(took);
+        recover(database, clients, nemesis, figures)?;
         figures.usage.push(Usage::measure(database)?);
-        let rows = figures.checked_rows;
-        nemesis.record(&format!("converged after {took:.0?}, with all {rows} rows"))?;
         usage::check(&figures.usage)?;
     }
+    nemesis.cut_all_power()?;
+    recover(database, clients, nemesis, figures)?;
     // In a short run, chance decides too much.
     let needed = if minutes < 30 { 1 } else { minutes / 2 };
     let failovers = nemesis.failovers();
@@ -114,6 +108,27 @@ fn run(
     let verify = "swarmlet volume verify shop_db-1 soak.backup";
     database.type_in(&format!("{}\n{verify}", fault::BACKUP))?;
     Ok(())
+}
+
+/// Waits for the cluster after its faults have ended, and checks the rows.
+fn recover(
+    database: &Database,
+    clients: &Clients,
+    nemesis: &Nemesis,
+    figures: &mut Figures,
+) -> Result<()> {
+    let healed_at = Instant::now();
+    let converged = converge(database, clients).context("the cluster does not converge");
+    let took = healed_at.elapsed();
+    // Lost rows matter more, so they are reported first.
+    if converged.is_ok() || database.query("").is_ok() {
+        figures.primary_changes = clients.primary_changes()?;
+        figures.checked_rows = clients.check_rows()?;
+    }
+    converged?;
+    figures.convergence.push(took);
+    let rows = figures.checked_rows;
+    nemesis.record(&format!("converged after {took:.0?}, with all {rows} rows"))
 }
 
 fn converge(database: &Database, clients: &Clients) -> Result<()> {

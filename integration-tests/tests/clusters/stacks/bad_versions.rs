@@ -26,8 +26,8 @@ const BAD: [(&str, &str, bool); 6] = [
 
 #[test]
 fn no_worker_or_job_runs_a_rejected_version_and_the_site_answers() -> Result<()> {
-    let alone = alone()?;
-    let cluster = Cluster::alone_with_programs(&alone)?;
+    alone();
+    let cluster = Cluster::with_programs()?;
     cluster.make_swarm(3)?;
     let files = Path::new(env!("CARGO_MANIFEST_DIR")).join("applications/billing");
     let billing = Application::new("billing", 8080, files, &cluster);

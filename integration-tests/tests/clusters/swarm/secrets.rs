@@ -73,7 +73,7 @@ fn check_disks(cluster: &Cluster) -> Result<()> {
 
 #[test]
 fn a_secret_is_in_memory_and_survives_a_reboot_without_managers() {
-    let cluster = Cluster::start(1).unwrap();
+    let cluster = Cluster::start_with_disks(1).unwrap();
     let (manager, worker) = (&cluster.hosts[0], &cluster.hosts[1]);
     // Next to the directories of the hosts, and in none of them.
     let file = cluster.hosts.directory().join("value");

@@ -72,6 +72,17 @@ const SINCE_FORMAT_5: &str = r#"services:
     x-lb-outlier-detection: false
     x-update-fail-on-5xx: false"#;
 
+/// Further services for [`SINCE_FORMAT_4`], with what version 0.5.0 brought.
+const SINCE_FORMAT_6: &str = r#"services:
+  members:
+    image: whoami
+    ports: ["84:80"]
+    x-primary: {http: /health, port: 80}
+  uploads:
+    image: whoami
+    volumes: [{type: volume, source: uploads, target: /uploads}]
+    environment: {ARCH: "{{.Node.Platform.Architecture}}"}"#;
+
 pub(super) fn from_format_3(cluster: &Cluster, old: &Path, new: &Path) -> Result<()> {
     runs_nothing_again(cluster, old, new, "services: {}")?;
     check_forward(cluster, new, "proxy")
@@ -92,6 +103,20 @@ pub(super) fn from_format_5(cluster: &Cluster, old: &Path, new: &Path) -> Result
     assert!(variables()?.contains("STACK={{index .Service.Labels"));
     run(first, new, "service update --force shop_labelled")?;
     assert!(variables()?.contains("STACK=shop\n"));
+    Ok(())
+}
+
+pub(super) fn from_format_6(cluster: &Cluster, old: &Path, new: &Path) -> Result<()> {
+    let newest = SINCE_FORMAT_4
+        .replace("\nvolumes:", "\nvolumes:\n  uploads: {x-backup: live}")
+        .replace("services:", SINCE_FORMAT_5)
+        .replace("services:", SINCE_FORMAT_6);
+    runs_nothing_again(cluster, old, new, &newest)?;
+    check_format_4(cluster, new)?;
+    let first = &cluster.hosts[0];
+    assert!(run(first, new, "exec shop_labelled /busybox env")?.contains("STACK=shop\n"));
+    assert!(run(first, new, "service ps shop_members")?.contains("primary"));
+    assert_eq!(cluster.ask(first, 84, 2)?.answered(), 2);
     Ok(())
 }
 

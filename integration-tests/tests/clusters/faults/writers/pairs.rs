@@ -29,15 +29,14 @@ struct SharedLog {
 
 impl SharedLog {
     fn start() -> Result<Self> {
-        let cluster = Cluster::start(1)?;
+        Self::on(Cluster::start(1)?)
+    }
+
+    fn on(cluster: Cluster) -> Result<Self> {
         let shell = Image::new("shell", Path::new("/bin/busybox"), &["sh", "-c"]);
         cluster.hosts.import(&shell)?;
         // No other host could share a path below /tmp or /run.
         let directory = Path::new("/var/tmp").join(format!("{}-shared", cluster.hosts.run_name()));
-        // The writer of an earlier test may have created its log again during the removal.
-        if directory.exists() {
-            fs::remove_dir_all(&directory)?;
-        }
         fs::create_dir(&directory)?;
         let mount = format!("--mount=type=bind,source={},target=/s", directory.display());
         let mut log = Self {
@@ -139,7 +138,7 @@ fn doctor_says(host: &Host, expected: &str) -> Result<()> {
 
 #[test]
 fn after_a_boot_without_a_leader_a_writer_waits_for_a_manager_or_a_user() -> Result<()> {
-    let log = SharedLog::start()?;
+    let log = SharedLog::on(Cluster::start_with_disks(1)?)?;
     let (cluster, first, second) = (&log.cluster, log.home(), log.other_worker());
     cluster.swarmlet(&[
         "node",

@@ -120,9 +120,9 @@ impl Fault {
                 host.run("nft", &["delete table ip one_way"])?.success()?;
             }
             Self::PowerCut => {
-                database.power_off(host)?;
+                hosts.cut_power(&[host])?;
                 hold();
-                database.power_on(host)?;
+                cluster.power_on(host)?;
             }
             Self::Drain => {
                 command = set_availability(database, host, "drain");

@@ -5,7 +5,6 @@
 use std::{
     collections::BTreeMap,
     fs::File,
-    hash::{DefaultHasher, Hash, Hasher},
     io::Write,
     path::Path,
     sync::{
@@ -17,7 +16,7 @@ use std::{
 };
 
 use anyhow::{Context, Result};
-use swarmlet_integration_tests::Host;
+use swarmlet_integration_tests::{Dice, Host};
 
 use super::fault::{Effect, Fault};
 use crate::postgres_ha::{clients::now, database::Database};
@@ -65,6 +64,20 @@ impl<'a> Nemesis<'a> {
             let losses = scope.spawn(|| repeat(Self::lose_the_primary));
             repeat(Self::hit_any_host).and(losses.join().unwrap())
         })
+    }
+
+    /// All hosts lose power at the same moment, and boot.
+    pub(super) fn cut_all_power(&self) -> Result<()> {
+        let cluster = &self.database.cluster;
+        let hosts: Vec<_> = cluster.hosts.iter().collect();
+        self.record("begin PowerCut of all hosts")?;
+        cluster.hosts.cut_power(&hosts)?;
+        hosts.iter().try_for_each(|host| cluster.power_on(host))?;
+        let mut counts = self.counts.lock().unwrap();
+        *counts
+            .entry("PowerCut of all hosts".to_owned())
+            .or_default() += 1;
+        self.record("end   PowerCut of all hosts")
     }
 
     /// Adds a line to the timeline, with the time in UTC as in the logs.
@@ -161,30 +174,4 @@ fn poll(limit: Duration, condition: impl Fn() -> bool) -> bool {
         thread::sleep(Duration::from_secs(1));
     }
     false
-}
-
-struct Dice {
-    seed: u64,
-    throws: AtomicU64,
-}
-
-impl Dice {
-    fn new(seed: u64) -> Self {
-        let throws = AtomicU64::default();
-        Self { seed, throws }
-    }
-
-    fn below(&self, bound: usize) -> usize {
-        let mut hasher = DefaultHasher::new();
-        (self.seed, self.throws.fetch_add(1, Ordering::Relaxed)).hash(&mut hasher);
-        usize::try_from(hasher.finish() % bound as u64).unwrap()
-    }
-
-    fn choose<'a, T>(&self, choices: &'a [T]) -> &'a T {
-        &choices[self.below(choices.len())]
-    }
-
-    fn seconds(&self, least: usize, most: usize) -> Duration {
-        Duration::from_secs((least + self.below(most - least + 1)) as u64)
-    }
 }
