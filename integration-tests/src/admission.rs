@@ -30,9 +30,8 @@ pub fn busy() {
 
 /// Declares that no other test may run, because this one counts elections, reaches a rate or has a bound of less than a
 /// second. Call it before the test starts hosts.
-pub fn alone() -> anyhow::Result<()> {
+pub fn alone() {
     claim(LOADS[2]);
-    Ok(())
 }
 
 fn claim(needed: &str) {

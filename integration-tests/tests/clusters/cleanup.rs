@@ -30,7 +30,7 @@ fn traces(run: &str, networks: &[u64]) -> Result<Vec<Process>> {
 
 #[test]
 fn nothing_stays_behind() {
-    let _alone = alone().unwrap();
+    alone();
     let server = Path::new(env!("CARGO_BIN_EXE_hostname-server"));
     let image = Image::new("hostname-server", server, &[]);
     let hosts = Hosts::start(2, &image).unwrap();
@@ -133,7 +133,7 @@ fn run_of(directory: &Path) -> &str {
 
 #[test]
 fn a_test_that_is_killed_leaves_nothing() {
-    let _alone = alone().unwrap();
+    alone();
     let (mut child, directory) = other_run().unwrap();
     child.kill().unwrap();
     child.wait().unwrap();
@@ -146,7 +146,7 @@ fn a_test_that_is_killed_leaves_nothing() {
 
 #[test]
 fn what_a_killed_reaper_left_is_removed_by_the_next_run() {
-    let _alone = alone().unwrap();
+    alone();
     let (mut child, directory) = other_run().unwrap();
     let parent = i32::try_from(child.id()).unwrap();
     let all = processes().unwrap();

@@ -87,7 +87,7 @@ fn turns_stay_exact_and_a_killed_container_is_skipped() -> Result<()> {
 
 #[test]
 fn an_update_a_rollback_a_drain_and_a_scale_lose_no_connection() -> Result<()> {
-    let _alone = alone()?;
+    alone();
     let cluster = ten(PUBLISH);
     in_the_kernel(&cluster, 1, || make_all_changes(&cluster))
 }

@@ -13,7 +13,7 @@ use crate::cluster::LATER;
 #[test]
 fn three_hosts_become_five_and_three_again_without_a_failed_request() {
     // Hosts measure the load of the whole machine.
-    let _alone = alone().unwrap();
+    alone();
     let fleet = Fleet::new(5);
     fleet.aws.account().capacity = [3, 3, 5];
     fleet.aws.account().deregistration_delay = Duration::from_secs(3);

@@ -22,7 +22,7 @@ const CLIENTS: usize = 4;
 
 #[test]
 fn a_killed_balancer_refuses_no_client_and_accepts_within_500_ms() {
-    let _alone = alone().unwrap();
+    alone();
     let cluster = Cluster::serving(3, 6).unwrap();
     let names = cluster.all_answer(80).unwrap();
     let before = cluster.started().unwrap();

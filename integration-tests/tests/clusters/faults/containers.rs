@@ -45,7 +45,7 @@ const CUT: [&str; 2] = ["reset", "closed without answer"];
 #[test]
 fn a_killed_container_is_out_of_every_balancer_and_back_within_2_s() {
     const CLIENTS: u64 = 4;
-    let _alone = alone().unwrap();
+    alone();
     let cluster = Cluster::serving(3, 6).unwrap();
     cluster.all_answer(80).unwrap();
     let victim = &cluster.hosts[1];

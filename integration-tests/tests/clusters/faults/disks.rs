@@ -187,7 +187,7 @@ fn replace_daemon(cluster: &Cluster, host: &Host) -> Pid {
 
 #[test]
 fn one_full_disk_stops_nothing_and_ends_without_a_restart() {
-    let _alone = alone().unwrap();
+    alone();
     let cluster = Cluster::without_swarm().unwrap();
     let disks = serving(&cluster, Disk::small);
     let (before, running_before) = (cluster.started().unwrap(), daemons(&cluster));

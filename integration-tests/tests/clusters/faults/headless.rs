@@ -65,7 +65,7 @@ fn serves_both(cluster: &Cluster, host: &Host) {
 
 #[test]
 fn without_any_manager_a_daemon_a_check_and_an_engine_fail_and_every_answer_is_right() {
-    let _alone = alone().unwrap();
+    alone();
     let cluster = Cluster::start(1).unwrap();
     for (service, action) in [("a", "eject"), ("b", "restart")] {
         let action = ["--unhealthy-action", action];

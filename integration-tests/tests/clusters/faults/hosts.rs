@@ -23,7 +23,7 @@ const RECOVERY: Duration = Duration::from_secs(30);
 /// Behaviour checks 2 and 3 of Docker Swarm.
 #[test]
 fn tasks_of_a_lost_host_run_elsewhere_within_10_s() {
-    let _alone = alone().unwrap();
+    alone();
     let cluster = Cluster::serving(1, 6).unwrap();
     for round in 0..ROUNDS {
         let lost = &cluster.hosts[1 + round % 2];

@@ -135,7 +135,7 @@ fn short(client: &Namespace, target: SocketAddr) -> Result<(u64, Value)> {
 
 #[test]
 fn short_connections_that_clients_close_do_not_use_up_the_ports() {
-    let _alone = alone().unwrap();
+    alone();
     let cluster = Cluster::start(1).unwrap();
     let (balancer, server) = (&cluster.hosts[0], &cluster.hosts[1]);
     // The least that a server can do, so that what is measured is the way to it.
@@ -229,7 +229,7 @@ fn short_connections_that_clients_close_do_not_use_up_the_ports() {
 
 #[test]
 fn five_thousand_idle_connections_to_each_host_survive_a_scale_and_a_leader_change() {
-    let _alone = alone().unwrap();
+    alone();
     let limit = getrlimit(Resource::Nofile);
     let needed = (3 * IDLE + 500) as u64;
     assert!(

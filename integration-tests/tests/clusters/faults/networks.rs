@@ -100,7 +100,7 @@ pub(crate) fn recovered(cluster: &Cluster, healed: Instant, tasks: usize) {
 
 #[test]
 fn a_cut_between_any_two_managers_is_no_election_storm() {
-    let _alone = alone().unwrap();
+    alone();
     let cluster = start();
     let before = cluster.started().unwrap();
     let running = load(&cluster, 80, 2).unwrap();
@@ -157,7 +157,7 @@ fn a_cut_between_any_two_managers_is_no_election_storm() {
 
 #[test]
 fn a_minority_of_managers_acknowledges_nothing_and_says_why() {
-    let _alone = alone().unwrap();
+    alone();
     let cluster = start();
     for leads in [true, false] {
         let leader = cluster.leader(&cluster.hosts[0]).unwrap();

@@ -163,7 +163,7 @@ fn pause(cluster: &Cluster, history: &History, lasting: Duration) -> Reads {
 
 #[test]
 fn a_leader_that_was_paused_steps_down_and_no_read_is_stale() {
-    let _alone = alone().unwrap();
+    alone();
     let cluster = Cluster::serving(3, 6).unwrap();
     cluster.all_answer(80).unwrap();
     let before = cluster.started().unwrap();

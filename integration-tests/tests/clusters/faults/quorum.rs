@@ -26,7 +26,7 @@ pub(crate) const STALE: &str = "WARNING: the swarm does not have a leader; the o
 
 #[test]
 fn without_a_majority_writes_fail_reads_say_so_and_containers_come_back() {
-    let _alone = alone().unwrap();
+    alone();
     let cluster = Cluster::serving(3, 6).unwrap();
     cluster.all_answer(80).unwrap();
     let leader = cluster.leader(&cluster.hosts[0]).unwrap();

@@ -316,7 +316,7 @@ fn given_up(namespace: &Namespace, balancer: &Balancer) -> Result<()> {
 
 #[test]
 fn a_flood_of_syn_costs_the_others_nothing() -> Result<()> {
-    let _alone = alone()?;
+    alone();
     with_balancer(flood_beside_good_clients)
 }
 

@@ -33,7 +33,7 @@ const UNTIL: usize = 60;
 #[test]
 fn all_managers_killed_during_200_writes_lose_no_acknowledged_one() {
     // So many commands at once would make the requests of another test time out.
-    let _alone = alone().unwrap();
+    alone();
     let cluster = Cluster::start(3).unwrap();
     let supervisors: Vec<_> = cluster
         .hosts
@@ -101,7 +101,7 @@ fn all_managers_killed_during_200_writes_lose_no_acknowledged_one() {
 
 #[test]
 fn a_follower_that_was_killed_is_not_missed_and_catches_up() {
-    let _alone = alone().unwrap();
+    alone();
     let cluster = Cluster::serving(3, 6).unwrap();
     cluster.all_answer(80).unwrap();
     let before = cluster.started().unwrap();

@@ -40,7 +40,7 @@ struct Request {
 
 #[test]
 fn all_hosts_reboot_without_a_failed_request_or_a_lost_row() {
-    let _alone = alone().unwrap();
+    alone();
     let database = Database::without_stack(4).unwrap();
     let front = &database.cluster.hosts[3];
     deploy(&database, front).unwrap();

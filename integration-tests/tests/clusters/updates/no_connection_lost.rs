@@ -120,7 +120,7 @@ fn make(cluster: &Cluster, change: &Change, fault: impl Fn(&Cluster)) {
 /// An update, a rollback, a drain (behaviour check 4 of Docker Swarm) and a scale.
 #[test]
 fn an_update_a_rollback_a_drain_and_a_scale_lose_no_connection() {
-    let _alone = alone().unwrap();
+    alone();
     make_all_changes(&ten("80:80"));
 }
 
@@ -133,7 +133,7 @@ pub(crate) fn make_all_changes(cluster: &Cluster) {
 /// The same while a balancer is replaced and the leader dies.
 #[test]
 fn no_connection_is_lost_although_a_balancer_is_restarted_and_the_leader_killed() {
-    let _alone = alone().unwrap();
+    alone();
     let cluster = ten("80:80");
     for change in CHANGES {
         make(&cluster, &change, |cluster| {

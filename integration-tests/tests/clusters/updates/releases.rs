@@ -139,7 +139,7 @@ fn blue_green_in_both_directions(cluster: &Cluster) -> Result<()> {
 
 #[test]
 fn a_canary_and_blue_green_lose_no_request_although_the_leader_is_killed() -> Result<()> {
-    let _alone = alone()?;
+    alone();
     let cluster = Cluster::start(3)?;
     run(
         &cluster,
