@@ -32,6 +32,7 @@ mod moving_in;
 mod network;
 mod package;
 mod postgres_ha;
+mod power_cuts;
 mod primary;
 mod proxy_protocol;
 mod recovery;
