@@ -17,6 +17,7 @@ mod comparison;
 mod demo;
 mod disks;
 mod docker_tools;
+mod engine_settings;
 mod engines;
 mod facts;
 mod faults;
