@@ -1,4 +1,4 @@
-//! Container images: most contain only a static binary, three contain Debian's programs.
+//! Container images: most contain only a static binary, others contain Debian's programs.
 
 use std::{
     collections::BTreeSet,
@@ -162,6 +162,32 @@ impl Image {
         Self::of_packages("node", &[&SERVERS[..], &["nodejs"]].concat())
     }
 
+    /// `postgres`: PostgreSQL, and bash for an entrypoint.
+    ///
+    /// # Errors
+    ///
+    /// If one of the packages is not installed.
+    pub fn postgres() -> Result<Self> {
+        let tools = [
+            "base-files",
+            "bash",
+            "busybox-static",
+            "coreutils",
+            "dash",
+            "libc-bin",
+        ];
+        Self::of_packages("postgres", &[&tools[..], &["postgresql"]].concat())
+    }
+
+    /// `nginx`: nginx and BusyBox.
+    ///
+    /// # Errors
+    ///
+    /// If one of the packages is not installed.
+    pub fn nginx() -> Result<Self> {
+        Self::without_postgresql("nginx", &["base-files", "busybox-static", "nginx"])
+    }
+
     /// `python`: Python with its PostgreSQL client, and a shell.
     ///
     /// # Errors
@@ -169,10 +195,14 @@ impl Image {
     /// If one of the packages is not installed.
     pub fn python() -> Result<Self> {
         let packages = ["base-files", "busybox-static", "dash", "python3-psycopg2"];
+        Self::without_postgresql("python", &packages)
+    }
+
+    fn without_postgresql(name: &str, packages: &[&str]) -> Result<Self> {
         Ok(Self {
-            name: "python".to_owned(),
+            name: name.to_owned(),
             instructions: vec!["ENV PATH=/usr/sbin:/usr/bin LANG=C.UTF-8".to_owned()],
-            content: Content::Files(packages::files(&packages)?),
+            content: Content::Files(packages::files(packages)?),
             entrypoint: Vec::new(),
         })
     }

@@ -19,7 +19,7 @@ use anyhow::Result;
 
 pub use laptop::Laptop;
 pub use machine::Machine;
-pub use rack::{Rack, arm64_program};
+pub use rack::{Rack, USUAL_MEMORY_MIB, arm64_program};
 
 /// Limit of every command and every wait. A boot takes up to 7 minutes on a busy computer.
 pub const LIMIT: Duration = Duration::from_secs(20 * 60);

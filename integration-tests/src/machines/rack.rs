@@ -16,6 +16,9 @@ use crate::{CLIENT, Namespace, cleanup, command, hosts::make_bridge, run::Run, w
 /// Numbers of the machines: `machine1` is at 10.99.0.1.
 pub(super) const NUMBERS: [u8; 2] = [1, 2];
 
+/// The memory of both machines, unless a test is about memory.
+pub const USUAL_MEMORY_MIB: [u32; 2] = [1536, 1536];
+
 /// The file with the id of the process that holds the switch's namespace.
 pub(super) const SWITCH: &str = "switch.pid";
 
@@ -55,12 +58,12 @@ pub struct Rack {
 }
 
 impl Rack {
-    /// Builds the disk unless it is cached, starts the machines, and waits for their login prompts.
+    /// Builds the disk unless it is cached, starts a machine for each of at most two sizes, and waits for their login prompts.
     ///
     /// # Errors
     ///
     /// If the disk cannot be built, or a machine does not boot.
-    pub fn start() -> Result<Self> {
+    pub fn start(memory_mib: &[u32]) -> Result<Self> {
         let architectures = [arm64_program().map_or(AMD64, |_| ARM64), AMD64];
         let images = [
             build_image(&architectures[0])?,
@@ -81,9 +84,13 @@ impl Rack {
             switch,
             run,
         };
-        for ((number, architecture), image) in NUMBERS.into_iter().zip(&architectures).zip(&images)
-        {
-            rack.switch_on(number, architecture, image)?;
+        for (index, memory_mib) in memory_mib.iter().enumerate() {
+            rack.switch_on(
+                NUMBERS[index],
+                *memory_mib,
+                &architectures[index],
+                &images[index],
+            )?;
         }
         for (number, emulator) in NUMBERS.into_iter().zip(&mut rack.emulators) {
             let directory = &rack.run.directory;
@@ -115,7 +122,13 @@ impl Rack {
         &self.switch
     }
 
-    fn switch_on(&mut self, number: u8, architecture: &Architecture, image: &Path) -> Result<()> {
+    fn switch_on(
+        &mut self,
+        number: u8,
+        memory_mib: u32,
+        architecture: &Architecture,
+        image: &Path,
+    ) -> Result<()> {
         let name = name(number);
         // The switch carries jumbo frames, as that of a VPC does.
         let cable =
@@ -138,7 +151,7 @@ impl Rack {
         );
         // With `snapshot`, writes go to a temporary file, which lasts through reboots.
         let hardware = format!(
-            "-accel {accelerator} {options} -smp 2 -m 1536 -nodefaults -display none -serial stdio \
+            "-accel {accelerator} {options} -smp 2 -m {memory_mib} -nodefaults -display none -serial stdio \
              -kernel kernel -initrd initrd -drive file=disk,format=raw,if=virtio,snapshot=on \
              -device virtio-rng-pci -netdev tap,id=cable,ifname={name},script=no,downscript=no \
              -device virtio-net-pci,netdev=cable,romfile=,mac=52:54:00:99:00:{number:02x}",

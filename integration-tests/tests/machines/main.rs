@@ -1,7 +1,7 @@
-//! The life of a cluster on two virtual machines, as users install it. `make test-machines` runs it.
+//! Clusters on two virtual machines, as users install them. `make test-machines` runs these tests.
 //!
 //! machine1 is the manager, and has the files of `swarmlet install`. machine2 is a worker, and has the
-//! Debian package. Each of the [`STEPS`] continues where the one before it has ended, and keeps nothing in
+//! Debian package. Each step of a test continues where the one before it has ended, and keeps nothing in
 //! memory. So single steps can run on machines that `src/bin/machines.rs` keeps:
 //!
 //! | variable | meaning |
@@ -12,9 +12,11 @@
 
 mod chores;
 mod cluster;
+mod harness;
 mod release;
 mod selftest;
 mod shop;
+mod small_hosts;
 mod system;
 mod upgrade;
 mod volume;
@@ -22,7 +24,7 @@ mod volume;
 use std::{env, path::PathBuf, time::Instant};
 
 use anyhow::{Context, Result};
-use swarmlet_integration_tests::machines::{Laptop, Rack, arm64_program};
+use swarmlet_integration_tests::machines::{Laptop, Rack, USUAL_MEMORY_MIB, arm64_program};
 
 type Step = (&'static str, fn(&Laptop) -> Result<()>);
 
@@ -55,15 +57,46 @@ const ARM64_STEPS: &[Step] = &[
     ("journal", system::has_denied_nothing),
 ];
 
+const SMALL_HOST_STEPS: &[Step] = &[
+    ("boot", system::is_a_usual_server),
+    ("small-cluster", small_hosts::make_a_cluster),
+    ("tutorial", small_hosts::the_manager_runs_the_tutorial),
+    ("nginx", small_hosts::the_worker_runs_ten_nginx),
+    ("oom", small_hosts::a_container_is_killed_before_the_daemon),
+    (
+        "processes",
+        small_hosts::processes_do_not_inherit_the_protection,
+    ),
+];
+
+const HARNESS_STEPS: &[Step] = &[("harness", harness::runs_a_test_of_the_tour)];
+
 #[test]
 #[ignore = "emulates two machines, which is slow: run `make test-machines`"]
 fn a_cluster_is_installed_upgraded_rebooted_and_removed() -> Result<()> {
-    let steps = chosen_steps()?;
+    let steps = arm64_program().map_or(STEPS, |_| ARM64_STEPS);
+    run(steps, &USUAL_MEMORY_MIB)
+}
+
+#[test]
+#[ignore = "emulates two machines, which is slow: run `make test-machines`"]
+fn small_hosts_run_their_tasks_and_keep_their_daemon() -> Result<()> {
+    run(SMALL_HOST_STEPS, &[1024, 512])
+}
+
+#[test]
+#[ignore = "emulates a machine, which is slow: run `make test-machines`"]
+fn the_harness_works_with_cgroup_v2() -> Result<()> {
+    run(HARNESS_STEPS, &[3072])
+}
+
+fn run(steps: &[Step], memory_mib: &[u32]) -> Result<()> {
+    let steps = chosen_steps(steps)?;
     let rack;
     let directory = match env::var_os("SWARMLET_MACHINES") {
         Some(directory) => PathBuf::from(directory),
         None => {
-            rack = Rack::start()?;
+            rack = Rack::start(memory_mib)?;
             rack.directory().to_owned()
         }
     };
@@ -79,9 +112,8 @@ fn a_cluster_is_installed_upgraded_rebooted_and_removed() -> Result<()> {
     Ok(())
 }
 
-fn chosen_steps() -> Result<Vec<Step>> {
+fn chosen_steps(steps: &[Step]) -> Result<Vec<Step>> {
     let names = env::var("SWARMLET_MACHINES_STEPS").unwrap_or_default();
-    let steps = arm64_program().map_or(STEPS, |_| ARM64_STEPS);
     if names.trim().is_empty() {
         return Ok(steps.to_vec());
     }

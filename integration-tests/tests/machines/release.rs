@@ -3,17 +3,14 @@
 use std::{
     fs,
     path::{Path, PathBuf},
-    process::{Command, Stdio},
 };
 
-use anyhow::{Result, ensure};
+use anyhow::Result;
 use swarmlet_integration_tests::{
+    LAST_RELEASE,
     machines::{Laptop, Machine},
-    swarmlet_binary,
+    released_program, swarmlet_binary, unpack_release,
 };
-
-/// Commit and version of the last release.
-const PREVIOUS: (&str, &str) = ("5e13478f", "0.4.0");
 
 const REPOSITORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 
@@ -27,23 +24,10 @@ pub(crate) struct Release<'a> {
 impl<'a> Release<'a> {
     /// Installs the previous release on the laptop.
     pub(crate) fn previous(laptop: &'a Laptop) -> Result<Self> {
-        let (commit, version) = PREVIOUS;
-        let build = Path::new(REPOSITORY).join("integration-tests/build-release");
-        let built = Command::new(&build)
-            .arg(commit)
-            .stderr(Stdio::inherit())
-            .output()?;
-        ensure!(built.status.success(), "{} failed", build.display());
-        let program = PathBuf::from(String::from_utf8(built.stdout)?.trim_end());
-        laptop.done(&format!(
-            "git -C '{REPOSITORY}' archive --prefix=previous/ {commit} | tar -x"
-        ))?;
-        Self::install(
-            laptop,
-            &program,
-            laptop.directory().join("previous"),
-            version,
-        )
+        let (commit, version) = LAST_RELEASE;
+        let sources = laptop.directory().join("previous");
+        unpack_release(commit, &sources)?;
+        Self::install(laptop, &released_program(commit)?, sources, version)
     }
 
     /// Installs the program under test on the laptop.
