@@ -7,6 +7,7 @@
 
 mod boot;
 pub(crate) mod machine;
+mod release;
 mod script;
 mod system;
 
