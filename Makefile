@@ -15,26 +15,27 @@ VERSION := $(shell sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml)
 FUZZ_TARGETS = $(basename $(notdir $(wildcard lb/fuzz/targets/*.rs)))
 
 # Makes targets one after the other, until one fails. Prints how long each took, and all durations again at the end.
-# With `root` as the second argument, sudo asks for its password once, at the start.
-stages = +@$(if $(2),integration-tests/keep-sudo $$$$ || exit;) times=; for stage in $(1); do \
+stages = +@times=; for stage in $(1); do \
 		began=$$(date +%s); $(MAKE) --no-print-directory $$stage; status=$$?; \
 		took="$$stage $$(($$(date +%s) - began)) s"; times="$${times:+$$times, }$$took"; \
 		[ $$status -eq 0 ] || { echo "== $@ FAILED in $$stage: $$times"; exit $$status; }; \
 		echo "== $$took"; \
 	done; echo "== $@ passed: $$times"
 
+# Each of these runs the suite or the group of its name: see integration-tests/runner/suites.py.
+SUITE_TARGETS = test-fast test-loopback test-packets test-tour test-simulation test-docker test-soak test-cuts test-engine \
+	test-verifiers test-release
+
 .PHONY: help build deb release demo check check-format check-scripts check-clippy advisories fuzz mutants \
-	test test-long test-core test-fast test-loopback test-packets test-tour test-hosts test-prepare test-prerequisites test-build test-runner \
-	test-units test-scenarios test-raft test-daemons test-crates test-prepare-long test-slow test-simulation \
-	test-other-hosts test-kernel test-docker test-programs test-s3 \
-	faults-doc generate kernel-program record-interfaces static deny \
+	test test-long qualify test-core test-hosts test-share test-sid-engine test-machines test-arm64 test-template $(SUITE_TARGETS) \
+	faults-doc generate kernel-program record-interfaces deny python \
 	bench bench-core bench-lb bench-tls bench-outliers bench-mesh bench-network bench-node bench-cluster bench-scale bench-binaries
 
 # The compiler's allocator is faster with huge pages, which most systems give only on request.
-demo check-clippy test-build: export MALLOC_CONF = thp:always,metadata_thp:always
+demo check-clippy test test-long qualify $(SUITE_TARGETS): export MALLOC_CONF = thp:always,metadata_thp:always
 
 help: ## Lists the targets.
-	@sed -n 's/^\([a-z-]*\):.*## /\1\t/p' Makefile | expand -t 14
+	@sed -n 's/^\([a-z-]*\):.*## /\1\t/p' Makefile | expand -t 19
 
 build: ## Builds the static binary, optimised.
 	$(CARGO) build --release --locked
@@ -44,6 +45,7 @@ deb: build ## Builds the Debian package, in target/debian.
 
 PLATFORMS = linux-amd64 linux-arm64 macos-amd64 macos-arm64
 DIST = $(TARGET_DIR)/dist
+PREVIOUS_PACKAGE = $(TARGET_DIR)/previous.deb
 
 release: ## Builds programs, packages, install.sh and checksums in target/dist, to be published at ADDRESS=URL.
 	@test -n '$(ADDRESS)' || { echo "ADDRESS is missing: run make release ADDRESS=https://example.com/swarmlet"; exit 1; }
@@ -54,12 +56,15 @@ release: ## Builds programs, packages, install.sh and checksums in target/dist, 
 	packaging/release/assemble '$(DIST)' $(VERSION) '$(ADDRESS)'
 
 # For the workflows in .github. The tag is in the variable TAG.
-.PHONY: release-prerequisites check-tag publish prepare-github check-workflows test-share
+.PHONY: release-prerequisites check-tag previous-package publish prepare-github check-workflows
 release-prerequisites:
 	integration-tests/install-packages build-essential crossbuild-essential-$(if $(filter aarch64-%,$(TRIPLE)),amd64,arm64) python3-venv rpm
 
 check-tag:
 	packaging/release/publish check $(VERSION)
+
+previous-package:
+	packaging/release/publish previous $(VERSION) '$(PREVIOUS_PACKAGE)'
 
 publish:
 	packaging/release/publish upload $(VERSION) '$(DIST)'
@@ -68,7 +73,6 @@ prepare-github:
 	.ci/prepare-github
 
 # Not part of `make check`, which needs no micromamba.
-test-long: check-workflows
 check-workflows: ## Lints GitHub's workflows; needs actionlint or micromamba.
 	.ci/check-workflows
 
@@ -127,195 +131,82 @@ advisories: ## Known vulnerabilities of dependencies; fetches RustSec's list, so
 
 # All tests use one build. Each command selects the whole workspace, and then the targets to run by their
 # unique names. Selecting packages would change the features of shared dependencies and build them again.
-# After a failure, the other targets still run, so that one run shows all failures.
 TEST = $(CARGO) test --workspace --locked --no-fail-fast
-# The same with a fixed seed (SEED=N chooses another). It repeats tests that only missed a time limit.
-RUN = CARGO='$(CARGO)' integration-tests/run-tests
-# Cargo builds as the user, and starts the tests as root: through sudo, if necessary.
-AS_ROOT = $(CURDIR)/integration-tests/as-root
-runner = --config 'target.$(TRIPLE).runner = ["$(AS_ROOT)"$(1)]'
-RUN_AS_ROOT = $(RUN) $(call runner,)
-# The same build. Only `cargo build` lists the sources of a program, by which tests on hosts see that it is current.
-BUILD = $(CARGO) build --workspace --locked --exclude swarmlet-bench
 
-# Test targets are found by their files, so each new one belongs to a suite.
-CRATES := $(shell sed -n '/^members = /{s/.*\[//;s/[]",]//g;p}' Cargo.toml)
-test_names = $(basename $(notdir $(patsubst %/main.rs,%,$(wildcard $(1:%=%/tests/*.rs) $(1:%=%/tests/*/main.rs)))))
-SCENARIO_TESTS = $(call test_names,compat/compose core proto)
-# Tests of BPF programs, which need root.
-KERNEL_TESTS = steering packets
-CRATE_TESTS = $(filter-out s3_servers $(KERNEL_TESTS) $(SCENARIO_TESTS),\
-	$(call test_names,$(filter-out integration-tests,$(CRATES))))
-HOST_TESTS = $(filter-out machines,$(call test_names,integration-tests))
+# Tests start in other directories, so paths become absolute.
+absolute = $(if $(2),$(1)='$(abspath $(2))')
+RUN = CARGO='$(CARGO)' $(call absolute,SWARMLET_BIN,$(SWARMLET_BIN)) $(call absolute,SWARMLET_TEST_ENGINE,$(ENGINE)) \
+	$(if $(STEPS),SWARMLET_MACHINES_STEPS='$(STEPS)') integration-tests/run-tests $(if $(ONLY),--only '$(ONLY)')
+RESUME = $(if $(AGAIN),,--resume)
 
-# The name of a test or of its module moves it to `make test-long`.
-SKIP_LONG = --skip ::slow_ --skip as_root_ --skip real_engine::
-# The tests on hosts that `make test` runs. `make test-long` runs all others.
-TOUR = tour:: demo:: faults::writes::all_managers_killed_during_200_writes_lose_no_acknowledged_one \
-	https::an_application_is_updated_and_its_certificate_renewed_without_a_failed_request \
-	faults::alone::without_any_manager_containers_come_back_and_a_rebooted_host_serves
+test test-long qualify test-hosts test-share test-sid-engine test-machines test-arm64 $(SUITE_TARGETS): python
+python:
+	@command -v python3 >/dev/null || integration-tests/install-packages python3
 
-RELEASES = $(sort $(shell grep -rhoE '"[0-9a-f]{8}"' integration-tests/tests/clusters/upgrade*))
-
-# Tests mostly wait, so more of them run at the same time than there are processors.
-LOOPBACK_THREADS = 3
-DAEMON_THREADS = 4
-# Most of these threads wait: integration-tests/src/shared.rs decides how many tests use hosts at a time.
-# There must be more threads than tests that call `alone`, or the others run one by one.
-HOST_THREADS = 64
-TOGETHER = $(MAKE) --no-print-directory --jobs --output-sync=target
+# A fresh clone has no use for the compiler's incremental state, and writing it takes time.
+test: export CARGO_INCREMENTAL ?= $(if $(wildcard $(DEBUG)/incremental/*),1,0)
 
 test: ## Fast and loopback tests, packets on the kernel path, and a tour of the features on hosts (needs root or sudo).
-	$(call stages,test-prepare static test-fast test-loopback test-packets test-tour,root)
+	$(RUN) short
 
-test-long: ## All tests that `make test` leaves out, except test-soak, test-template and those on virtual machines (needs root or sudo, and micromamba).
-	$(call stages,test-prepare-long test-simulation test-slow test-programs test-s3 test-kernel test-docker test-other-hosts test-sid-engine,root)
+test-long: ## The tests that take long, with the optimised program on hosts (needs root or sudo, and micromamba). It resumes, unless AGAIN=1.
+	$(RUN) $(RESUME) long
 
-test-hosts: ## All tests that need root: those of `make test` and of `make test-long`.
-	$(call stages,test-prepare-long test-packets test-tour test-kernel test-docker test-other-hosts test-sid-engine,root)
+qualify: ## Every test, with the optimised program or SWARMLET_BIN=PATH (needs root or sudo, and micromamba). It resumes, unless AGAIN=1.
+	$(RUN) $(RESUME) qualify
+
+$(SUITE_TARGETS):
+	$(RUN) $(@:test-%=%)
+
+test-fast: ## Units, properties and scenarios: for every change. ONLY='TEXT...' chooses tests by their names, in every suite.
+test-loopback: ## Managers, balancers and clusters of daemons, on loopback.
+test-packets: ## The kernel path with real packets, in network namespaces.
+test-tour: ## One cluster of hosts under load uses the main features; the demo; acknowledged writes; a renewal; a reboot.
+test-engine: ## The tour, the tests of images and `selftest` with the programs in ENGINE=DIRECTORY, by default the Docker of Debian sid.
+test-verifiers: ## The tests of the kernel path on the kernels of Debian 12 and 13, in virtual machines. SUITES=bookworm chooses one.
+
+test-sid-engine: test-engine
+
+test-simulation: export SEED ?= $(shell date +%s)
+test-simulation: ## The long simulations of core, with a new seed unless SEED=N names one.
+
+test-cuts: export SWARMLET_CUTS = $(or $(CUTS),17)
+test-cuts: ## Power cuts at random moments of six commands (CUTS=17 for each, SEED=N).
+
+test-soak: export SEED ?= $(shell date +%s)
+test-soak: export SWARMLET_SOAK_MINUTES = $(or $(MINUTES),60)
+test-soak: export SWARMLET_SOAK_REPLICATION = $(or $(REPLICATION),sync)
+test-soak: ## Five hosts with a replicated PostgreSQL under random faults (MINUTES=60, SEED=N). It must fail with REPLICATION=async.
+
+test-release: export SWARMLET_DIST = $(abspath $(DIST))
+test-release: export SWARMLET_PREVIOUS_PACKAGE = $(abspath $(wildcard $(PREVIOUS_PACKAGE)))
+test-release: override SWARMLET_BIN = $(DIST)/swarmlet-$(VERSION)-linux-$(shell dpkg --print-architecture)
+test-release: ## Upgrades to the files of `make release` from the previous release, and runs the tour and `selftest` with them.
+
+test-hosts: ## The tests on hosts of both suites, with the optimised program.
+	$(RUN) optimised-tour hosts clocks
+
+test-share: ## `make test-long` with today's quarter of its tests on hosts. SHARE=0 to 3 chooses one.
+	$(RUN) --share $(or $(SHARE),$(shell echo $$(($$(date +%s) / 86400 % 4)))) long
+
+test-machines: ## Installs, upgrades, reboots and removes clusters on virtual machines, also on small ones.
+	$(RUN) machines
+
+test-arm64: release-prerequisites ## `selftest` on two virtual machines, of which the manager runs the released program for arm64 (as root).
+	packaging/release/compile linux-arm64 '$(TARGET_DIR)/swarmlet-arm64'
+	SWARMLET_MACHINES_ARM64='$(abspath $(TARGET_DIR))/swarmlet-arm64' $(RUN) --only a_cluster_is_installed machines
+
+test-template: ## Applies the Terraform template to moto (needs root or sudo, and micromamba). ARGS='-k upgrade' selects cases.
+	integration-tests/template/run $(ARGS)
 
 # Only this selects a package: the unit tests of the workspace would need all crates.
 test-core: ## Units and scenarios of core, and a sample of its simulations. It builds no other crate.
 	SEED=$(or $(SEED),2) PROPTEST_RNG_SEED=$(or $(SEED),2) PROPTEST_CASES=$(or $(PROPTEST_CASES),8) MIXED_RUNS=$(or $(MIXED_RUNS),6) \
-		$(CARGO) test --package swarmlet-core --locked --no-fail-fast --lib --test simulated -- --quiet $(SKIP_LONG) --skip disturbed::
+		$(CARGO) test --package swarmlet-core --locked --no-fail-fast --lib --test simulated -- --quiet --skip ::slow_ --skip disturbed::
 
-test-fast: ## Units, properties and scenarios: for every change.
-	$(TEST) --no-run --lib --bin swarmlet $(SCENARIO_TESTS:%=--test %)
-	+$(TOGETHER) test-runner test-units test-scenarios
-
-# One part after the other: the tests of Raft keep both processors busy, and managers then lose their leader.
-test-loopback: ## Managers, balancers and clusters of daemons, on loopback.
-	$(TEST) --no-run --lib $(CRATE_TESTS:%=--test %)
-	$(call stages,test-raft test-daemons test-crates)
-
-test-packets: test-prerequisites ## The kernel path with real packets, in network namespaces.
-	$(RUN_AS_ROOT) --test packets
-
-# One at a time. On two processors, two of these tests at once each take twice as long, and nodes miss heartbeats.
-test-tour: test-prerequisites ## One cluster of hosts under load uses the main features; the demo; acknowledged writes; a renewal; a reboot.
-	$(BUILD) --bins --test clusters
-	$(RUN_AS_ROOT) --test clusters -- $(TOUR) --test-threads=1
-
-test-simulation: ## The long simulations of core, with a new seed unless SEED=N names one.
-	SEED=$(or $(SEED),$(shell date +%s)) $(RUN) --test simulated -- ::slow_
-	PROPTEST_CASES=96 $(RUN) --test simulated -- retries:: deployments::
-
-# Downloads leave the processors to the compiler.
-test-prepare:
-	+$(MAKE) --no-print-directory --jobs test-prerequisites test-build
-
-# The tests of upgrades run as root, who may have no toolchain to build the releases.
-test-prepare-long:
-	integration-tests/install-prerequisites long
-	+$(MAKE) --no-print-directory test-build
-	for commit in $(RELEASES); do integration-tests/build-release $$commit || exit; done
-
-test-prerequisites:
-	integration-tests/install-prerequisites
-
-# What `make test` runs. The stages of `make test-long` build their other targets themselves.
-test-build:
-	$(TEST) --no-run --lib --bin swarmlet $(patsubst %,--test %,$(SCENARIO_TESTS) $(CRATE_TESTS) packets clusters)
-	$(BUILD) --bins --test clusters
-
-test-runner:
-	integration-tests/test-run-tests
-
-test-units:
-	$(RUN) --lib --bin swarmlet -- --skip raft:: $(SKIP_LONG)
-
-test-scenarios:
-	$(RUN) $(SCENARIO_TESTS:%=--test %) -- $(SKIP_LONG)
-
-test-raft:
-	$(RUN) --lib -- raft:: $(SKIP_LONG) --test-threads=$(LOOPBACK_THREADS)
-
-test-daemons:
-	$(RUN) --test daemons -- $(SKIP_LONG) --test-threads=$(DAEMON_THREADS)
-
-test-crates:
-	$(RUN) $(patsubst %,--test %,$(filter-out daemons,$(CRATE_TESTS))) -- $(SKIP_LONG) --test-threads=$(LOOPBACK_THREADS)
-
-test-slow:
-	$(RUN) --lib $(patsubst %,--test %,$(filter-out simulated,$(SCENARIO_TESTS) $(CRATE_TESTS))) -- ::slow_ --test-threads=2
-
-# Every SHARES-th module of the long tests on hosts, so that all of them run within that many days.
-SHARES = 4
-SHARE_OF_MODULES = $(TEST) -q $(HOST_TESTS:%=--test %) -- --list $(TOUR:%=--skip %) | \
-	sed -n 's/::[^:]*: test$$/::/p' | sort -u | awk '(NR + $(SHARE)) % $(SHARES) == 0'
-
-test-share: ## `make test-long` with today's quarter of its tests on hosts. SHARE=0 to 3 chooses one.
-	+$(MAKE) --no-print-directory test-long SHARE=$(or $(SHARE),$(shell echo $$(($$(date +%s) / 86400 % $(SHARES)))))
-
-# One of them uses the traffic generator of the benchmarks.
-test-other-hosts:
-	$(CARGO) build --workspace --locked --bin bench
-	$(RUN_AS_ROOT) $(HOST_TESTS:%=--test %) -- $(if $(SHARE),$$($(SHARE_OF_MODULES))) $(TOUR:%=--skip %) --test-threads=$(HOST_THREADS)
-
-.PHONY: test-soak
-test-soak: ## Five hosts with a replicated PostgreSQL under random faults (MINUTES=60, SEED=N). It must fail with REPLICATION=async.
-	integration-tests/install-prerequisites soak
-	$(BUILD) --bins --test clusters
-	SEED=$(or $(SEED),$(shell date +%s)) SWARMLET_SOAK_MINUTES=$(or $(MINUTES),60) SWARMLET_SOAK_REPLICATION=$(or $(REPLICATION),sync) \
-		$(TEST) $(call runner,) --test clusters -- postgres_ha::soak:: --ignored --nocapture
-
-.PHONY: test-sid-engine
-ON_SID_ENGINE = , "env", "PATH=/var/cache/swarmlet-tests/engine:$(PATH):/usr/sbin:/sbin", "SWARMLET_TEST_STORE=containerd"
-SID_ENGINE_TESTS = tour:: engines:: from_source:: updates::images:: faults::registry:: selftest::a_ring_of_five
-test-sid-engine: ## The tour, the tests of images and `selftest` on the Docker of Debian sid, with the containerd image store.
-	integration-tests/install-prerequisites engine
-	$(BUILD) --bins --test clusters
-	$(RUN) $(call runner,$(ON_SID_ENGINE)) --test clusters -- $(SID_ENGINE_TESTS) --test-threads=1
-
-# Unit tests of the benchmarks and of other programs. They would make the build of `make test` longer.
-test-programs:
-	$(RUN) --bins
-
-test-s3:
-	$(RUN) --test s3_servers
-
-test-kernel:
-	$(RUN_AS_ROOT) $(patsubst %,--test %,$(filter-out packets,$(KERNEL_TESTS)))
-	$(RUN_AS_ROOT) --lib $(CRATE_TESTS:%=--test %) -- as_root_
-
-ON_A_HOST = , "$(DEBUG)/hosts", "1"
-test-docker:
-	$(RUN) $(call runner,$(ON_A_HOST)) --test runtimes -- real_engine::
-
-static: test-build
-	@if ldd $(DEBUG)/swarmlet 2>&1 | grep -Eq 'statically linked|not a dynamic executable'; \
-	then echo "swarmlet is statically linked"; \
-	else echo "swarmlet is not statically linked:"; ldd $(DEBUG)/swarmlet; exit 1; fi
-
-faults-doc: test-build ## Writes target/faults.md from the measurements of the last test-hosts.
+faults-doc: ## Writes target/faults.md from the measurements of the last test-hosts.
 	$(TEST) -q --test clusters -- --list --skip script:: --skip writers:: faults:: package:: leader_is_killed a_leaving_node grace:: by_hand:: no_connection_lost:: \
 		| $(DEBUG)/faults-doc >$(TARGET_DIR)/faults.md
-
-.PHONY: test-machines test-verifiers test-arm64
-# A test takes half a minute on an emulated processor. These depend most on the kernel; `TESTS=::` runs all.
-TESTS = data_and_the_clients_address data_arrives_without_offloads both_ends_learn_a_small_mtu a_padded_rst \
-	all_targets_refuse a_deleted_container a_connection_of_the_relay a_draining_target \
-	work_without_the_daemon remove_leaves_nothing the_syn_of_a_mac a_firewall_in_front a_lost_host_are_reset
-test-verifiers: ## The tests of the kernel path on the kernels of Debian 12 and 13, in virtual machines (as root; not in CI).
-	$(TEST) --config 'target.$(TRIPLE).runner = ["$(CURDIR)/integration-tests/on-kernels"]' --test packets -- --test-threads=1 $(TESTS)
-
-# The optimised program: on an emulated processor, the other one misses its heartbeats when it is busy.
-ON_MACHINES = SWARMLET_BIN='$(OPTIMISED_PROGRAM)' SWARMLET_MACHINES_STEPS='$(STEPS)' $(TEST) --test machines -- --ignored --nocapture
-test-machines: test-verifiers ## Also installs, upgrades, reboots and removes a cluster on two virtual machines (as root; not in CI).
-	integration-tests/install-prerequisites packages
-	$(if $(SWARMLET_BIN),,$(CARGO) build --release --locked)
-	$(BUILD) --bins --test machines
-	$(ON_MACHINES)
-
-test-arm64: release-prerequisites ## `selftest` on two virtual machines, of which the manager runs the released program for arm64 (as root; not in CI).
-	packaging/release/compile linux-arm64 '$(TARGET_DIR)/swarmlet-arm64'
-	$(if $(SWARMLET_BIN),,$(CARGO) build --release --locked)
-	$(BUILD) --bins --test machines
-	SWARMLET_MACHINES_ARM64='$(abspath $(TARGET_DIR))/swarmlet-arm64' $(ON_MACHINES)
-
-.PHONY: test-template
-test-template: ## Applies the Terraform template to moto (needs root or sudo, and micromamba; not in CI). ARGS='-k upgrade' selects cases.
-	integration-tests/template/run $(ARGS)
 
 # Benchmarks write their reports to target/bench. ROUNDS=N sets the number of rounds, and ARGS=--help lists the options.
 BENCH_OUT = $(abspath $(TARGET_DIR))/bench

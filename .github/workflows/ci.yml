@@ -25,8 +25,8 @@ jobs:
       matrix:
         include:
           - {name: check, targets: check}
-          - {name: fast, targets: test-prerequisites test-fast}
-          - {name: loopback, targets: test-prepare static test-loopback}
+          - {name: fast, targets: test-fast}
+          - {name: loopback, targets: test-loopback}
           - {name: hosts, targets: test-packets test-tour}
     runs-on: ubuntu-24.04
     timeout-minutes: 90

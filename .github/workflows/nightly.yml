@@ -33,8 +33,11 @@ jobs:
           # The tests on hosts keep their disks in memory. They need 20 GB, and a runner has 16.
           SWAP_SIZE: ${{ contains('test-share test-soak', matrix.target) && '8G' || '' }}
       - run: make ${{ matrix.target }}
-      - if: failure() && matrix.target == 'test-soak'
+      - if: failure()
         uses: actions/upload-artifact@ea165f8d65b6e75b540449e92b4886f43607fa02 # v4
         with:
-          name: soak
-          path: target/*/debug/postgres-ha
+          name: ${{ matrix.target }}
+          path: |
+            target/test-results
+            !target/test-results/programs
+            target/*/debug/postgres-ha
