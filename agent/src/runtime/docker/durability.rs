@@ -23,10 +23,10 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
-use bollard::models::ContainerSummaryStateEnum;
+use bollard::models::{ContainerSummaryStateEnum, ImageInspect};
 use bollard::query_parameters::{
     ListContainersOptionsBuilder, PruneImagesOptionsBuilder, RemoveContainerOptionsBuilder,
     RemoveImageOptionsBuilder,
@@ -35,6 +35,7 @@ use serde::{Deserialize, Serialize};
 use swarmlet_core::model::{ContainerSpec, Timestamp};
 use swarmlet_proto::clock;
 use tokio::runtime::Handle;
+use tokio::sync::Mutex;
 
 use super::cleanup::REMOVE_DEADLINE;
 use super::{Answer, CALL_DEADLINE, DockerRuntime, label, load, record, storage};
@@ -83,9 +84,9 @@ pub(super) struct Durability {
     /// The identifiers of the images that were found intact, and then synced.
     checked: Arc<Mutex<BTreeSet<String>>>,
     /// Held while images are fetched twice: two images that have adopted one layer would keep it for each other.
-    refetching: Arc<tokio::sync::Mutex<()>>,
+    refetching: Arc<Mutex<()>>,
     /// Held while the marks of an earlier run are resolved.
-    resolving: Arc<tokio::sync::Mutex<()>>,
+    resolving: Arc<Mutex<()>>,
 }
 
 /// Removes the mark of a fetch that does not come to its end. The next reboot would otherwise count as a power cut.
@@ -236,14 +237,12 @@ impl DockerRuntime {
     /// short name: the engine would start the container without that layer, and report no error.
     pub(super) async fn check_and_sync(
         &self,
-        container: &ContainerSpec,
+        image: ImageInspect,
     ) -> Result<Option<String>, RuntimeError> {
-        let name = self.image_name(container).await?;
-        let Some(image) = self.find_image(&name).await?.filter(|_| self.is_local()) else {
-            return Ok(None);
-        };
-        let (checked, id) = (&self.durability.checked, image.id.unwrap_or_default());
-        if lock(checked).contains(&id) {
+        let id = image.id.unwrap_or_default();
+        // The tasks of a burst share one sync.
+        let mut checked = self.durability.checked.lock().await;
+        if !self.is_local() || checked.contains(&id) {
             return Ok(None);
         }
         let data = image
@@ -260,7 +259,7 @@ impl DockerRuntime {
             return Ok(Some(format!("{} is empty", link.display())));
         }
         self.sync_engine().await?;
-        lock(checked).insert(id);
+        checked.insert(id);
         Ok(None)
     }
 
@@ -387,10 +386,6 @@ pub(super) fn is_damage(error: &RuntimeError) -> bool {
         || (text.contains("/overlay2")
             && operations.iter().any(|operation| text.contains(operation))
             && causes.iter().any(|cause| text.contains(cause)))
-}
-
-fn lock(names: &Mutex<BTreeSet<String>>) -> MutexGuard<'_, BTreeSet<String>> {
-    names.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 async fn change(scope: &Scope, edit: impl FnOnce(&mut Marks) + Send + 'static) -> Marks {

@@ -1,3 +1,5 @@
+use std::sync::{Mutex, MutexGuard};
+
 use serde_json::json;
 use tempfile::TempDir;
 

@@ -7,6 +7,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD, URL_SAFE, URL_SAFE_NO_PAD};
 use bollard::Docker;
 use bollard::errors::Error;
+use bollard::models::ImageInspect;
 use bollard::query_parameters::CreateImageOptionsBuilder;
 use futures_util::StreamExt;
 use swarmlet_core::model::{ContainerSpec, ImageReference, Platform, RegistryAuth};
@@ -51,33 +52,43 @@ impl DockerRuntime {
         scope: &Scope,
         container: &ContainerSpec,
     ) -> Result<Option<String>, RuntimeError> {
-        match self.find_or_fetch(scope, container).await {
-            Ok(()) => self.check_and_sync(container).await,
+        let inspected = async {
+            match self.find_or_fetch(scope, container).await? {
+                None => self.find_image(&self.image_name(container).await?).await,
+                found => Ok(found),
+            }
+        };
+        match inspected.await {
+            Ok(Some(image)) => self.check_and_sync(image).await,
+            // The start finds the image missing, and has the task prepared again.
+            Ok(None) => Ok(None),
             Err(error) if is_damage(&error) => Ok(Some(error.to_string())),
             Err(error) => Err(error),
         }
     }
 
+    /// Returns the image if the engine had it already, which saves a further request for each task.
     async fn find_or_fetch(
         &self,
         scope: &Scope,
         container: &ContainerSpec,
-    ) -> Result<(), RuntimeError> {
+    ) -> Result<Option<ImageInspect>, RuntimeError> {
         let image = &container.image;
         if let Some(content) = &container.stored_image {
             return self.have_stored(scope, image, content).await;
         }
         if swarmlet_core::selftest::is_image(image) {
-            return self.have_own_program(scope, image).await;
+            return self.have_own_program(scope, image).await.map(|()| None);
         }
-        if self.image_is_here(image).await? && !is_being_fetched(scope, image).await {
+        let found = self.inspect_runnable(image).await?;
+        if found.is_some() && !is_being_fetched(scope, image).await {
             self.note_used(scope, image, image).await;
-            return Ok(());
+            return Ok(found);
         }
         let auth = container.registry_auth.as_ref();
         let pull = || self.pull_until_here(scope, image, auth);
         let fetch = || self.fetch_durably(scope, image, pull);
-        self.pulls.share(image, auth, fetch).await
+        self.pulls.share(image, auth, fetch).await.map(|()| None)
     }
 
     async fn pull_until_here(
@@ -116,21 +127,19 @@ impl DockerRuntime {
             Err(PullError::Refused(reason)) => reason,
         };
         // Only the image counts, because a successful pull can end with an error, and a failed one without.
-        Ok(self
-            .image_is_here(image)
-            .await?
-            .then_some(())
-            .ok_or(failure))
+        let found = self.inspect_runnable(image).await?;
+        Ok(found.map(drop).ok_or(failure))
     }
 
-    async fn image_is_here(&self, image: &str) -> Result<bool, RuntimeError> {
+    /// An image for another platform is an error.
+    async fn inspect_runnable(&self, image: &str) -> Result<Option<ImageInspect>, RuntimeError> {
         let client = self.client(CALL_DEADLINE)?;
         match self
             .call(CALL_DEADLINE, client.inspect_image(image))
             .await?
         {
             Answer::Value(found) => {
-                if found.repo_digests.unwrap_or_default().is_empty() {
+                if found.repo_digests.as_ref().is_none_or(Vec::is_empty) {
                     tracing::warn!(
                         image,
                         "the image exists only on this machine: it has no digest, and other nodes \
@@ -138,15 +147,18 @@ impl DockerRuntime {
                     );
                 }
                 let made_for = Platform {
-                    os: found.os.unwrap_or_default(),
-                    arch: found.architecture.unwrap_or_default(),
+                    os: found.os.clone().unwrap_or_default(),
+                    arch: found.architecture.clone().unwrap_or_default(),
                 };
                 check_platform(image, &made_for, &host_platform(), Path::new(EMULATORS))?;
-                let health = found.config.and_then(|config| config.healthcheck);
+                let health = found
+                    .config
+                    .as_ref()
+                    .and_then(|config| config.healthcheck.clone());
                 self.recent.note_image(image, ImageFacts { health });
-                Ok(true)
+                Ok(Some(found))
             }
-            Answer::Error(404, _) => Ok(false),
+            Answer::Error(404, _) => Ok(None),
             Answer::Error(400, message) => Err(RuntimeError::Rejected(message)),
             Answer::Error(_, message) => Err(RuntimeError::Refused(message)),
         }

@@ -74,29 +74,29 @@ struct Present {
 }
 
 impl DockerRuntime {
-    /// Makes sure that the engine has a stored image.
+    /// Makes sure that the engine has a stored image. Returns the image if it had it already.
     pub(super) async fn have_stored(
         &self,
         scope: &Scope,
         reference: &str,
         content: &ImageContent,
-    ) -> Result<(), RuntimeError> {
+    ) -> Result<Option<ImageInspect>, RuntimeError> {
         let load = Load {
             scope,
             reference,
             tag: tag(reference, content),
             variant: variant(reference, content)?,
         };
-        let name = match self.name_of(&load.tag, load.variant).await? {
-            Some(name) if !is_being_fetched(scope, &load.tag).await => name,
+        let (name, found) = match self.name_of(&load.tag, load.variant).await? {
+            Some((name, found)) if !is_being_fetched(scope, &load.tag).await => (name, Some(found)),
             _ => {
                 let run = || self.fetch_durably(scope, &load.tag, || self.load_once(&load));
                 self.pulls.share(&load.tag, None, run).await?;
-                load.tag.clone()
+                (load.tag.clone(), None)
             }
         };
         self.note_used(scope, &name, reference).await;
-        Ok(())
+        Ok(found)
     }
 
     /// The name by which the engine knows a container's image.
@@ -109,7 +109,7 @@ impl DockerRuntime {
             return Ok(image.clone());
         };
         let (tag, variant) = (tag(image, content), variant(image, content)?);
-        let name = self.name_of(&tag, variant).await?;
+        let name = self.name_of(&tag, variant).await?.map(|(name, _)| name);
         name.ok_or_else(|| RuntimeError::Unprepared(format!("No such image: {image}")))
     }
 
@@ -117,11 +117,11 @@ impl DockerRuntime {
         &self,
         tag: &str,
         variant: &ImageVariant,
-    ) -> Result<Option<String>, RuntimeError> {
+    ) -> Result<Option<(String, ImageInspect)>, RuntimeError> {
         for name in [tag.to_owned(), variant.config.to_string()] {
             let found = self.find_with_manifests(&name).await?;
-            if found.is_some_and(|found| has_layers(&found, variant)) {
-                return Ok(Some(name));
+            if let Some(found) = found.filter(|found| has_layers(found, variant)) {
+                return Ok(Some((name, found)));
             }
         }
         Ok(None)

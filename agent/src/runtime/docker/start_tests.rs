@@ -44,6 +44,7 @@ impl FakeEngine {
             "GET /containers/json" => json!([]),
             "GET /images/whoami/json" => json!({"Config": {"Healthcheck": self.health},
                 "Os": "linux", "Architecture": go_arch(std::env::consts::ARCH)}),
+            "GET /info" => json!({}),
             "GET /networks" => json!([{"Name": "bridge", "Id": self.run}]),
             "GET /networks/swarmlet-default" | "POST /containers/ID/start" if !self.has_network => {
                 return http(("404 Not Found", no_network));
@@ -134,6 +135,7 @@ async fn a_start_takes_five_requests_and_a_burst_asks_common_questions_once() {
         ("DELETE /containers/ID", 1),
         ("GET /networks/swarmlet-default", 1),
         ("GET /networks", 1),
+        ("GET /info", 1),
     ];
     let expected = expected.map(|(request, number)| (request.to_owned(), number));
     assert_eq!(setup.engine().asked, expected.into());
