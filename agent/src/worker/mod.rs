@@ -35,6 +35,7 @@ mod run_step;
 mod saving;
 mod second_writers;
 mod settle;
+mod start_limit;
 mod task_state;
 
 #[cfg(test)]
@@ -83,10 +84,6 @@ const RELIST: Duration = Duration::from_secs(5);
 /// How long there must be no session before the node restarts tasks itself, even if all managers were tried earlier. A
 /// manager that restarts is back after a second.
 const ALONE: Duration = Duration::from_secs(1);
-
-/// Maximum number of concurrent starts. An engine serialises much of a start, so more of them would only make each
-/// one slower.
-const CONCURRENT_STEPS: usize = 8;
 
 pub(crate) struct Worker {
     scope: Arc<Scope>,
@@ -215,7 +212,7 @@ impl Worker {
             claims: mpsc::channel(16),
             listeners: BTreeMap::new(),
             listening: mpsc::channel(16),
-            slots: Arc::new(Semaphore::new(CONCURRENT_STEPS)),
+            slots: Arc::new(Semaphore::new(start_limit::of_this_host())),
             listed: false,
             listing: None,
             list_again: false,
