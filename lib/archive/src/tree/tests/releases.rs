@@ -70,8 +70,13 @@ fn a_difference_opens_with_its_base() {
         let folder = dir.path().join("differences");
         let key = fs::read_to_string(folder.join("key")).unwrap();
         let key: Key = key.trim().parse().unwrap();
-        let sets = fs::read_dir(folder.join("sets")).unwrap();
-        let mut sets: Vec<_> = sets.map(|set| set.unwrap().path()).collect();
+        let entries = |path: &Path| {
+            fs::read_dir(path)
+                .unwrap()
+                .map(|entry| entry.unwrap().path())
+        };
+        let clusters = entries(&folder.join("sets")).filter(|path| path.is_dir());
+        let mut sets: Vec<_> = clusters.flat_map(|cluster| entries(&cluster)).collect();
         sets.retain(|set| set.join("volumes").is_dir());
         sets.sort();
         let read = |set: usize, extension: &str, kind: Kind| {
