@@ -144,7 +144,9 @@ python:
 	@command -v python3 >/dev/null || integration-tests/install-packages python3
 
 # A fresh clone has no use for the compiler's incremental state, and writing it takes time.
-test: export CARGO_INCREMENTAL ?= $(if $(wildcard $(DEBUG)/incremental/*),1,0)
+ifeq ($(wildcard $(DEBUG)/incremental/*),)
+test test-long qualify: export CARGO_INCREMENTAL ?= 0
+endif
 
 test: ## Fast and loopback tests, packets on the kernel path, and a tour of the features on hosts (needs root or sudo).
 	$(RUN) short
