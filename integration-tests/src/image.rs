@@ -31,6 +31,9 @@ const SERVERS: [&str; 6] = [
     "postgresql",
 ];
 
+/// What entrypoints, dumps and their loads use in the official images of databases.
+const SHELL_TOOLS: [&str; 6] = ["bash", "coreutils", "diffutils", "grep", "hostname", "sed"];
+
 /// What the image [`programs`](Image::programs) adds. `install-prerequisites long` installs them.
 const PROGRAMS: [&str; 10] = [
     "amqp-tools",
@@ -119,12 +122,11 @@ impl Image {
     ///
     /// If one of the packages is not installed.
     pub fn databases() -> Result<Self> {
-        let tools = ["bash", "coreutils", "diffutils", "grep", "hostname", "sed"];
         let mariadb = ["mariadb-client", "mariadb-server-core"];
         let redis = ["redis-server", "redis-tools"];
         Self::of_packages(
             "databases",
-            &[&SERVERS[..], &tools, &mariadb, &redis].concat(),
+            &[&SERVERS[..], &SHELL_TOOLS, &mariadb, &redis].concat(),
         )
     }
 
@@ -168,15 +170,14 @@ impl Image {
     ///
     /// If one of the packages is not installed.
     pub fn postgres() -> Result<Self> {
-        let tools = [
+        let system = [
             "base-files",
-            "bash",
             "busybox-static",
-            "coreutils",
             "dash",
             "libc-bin",
+            "postgresql",
         ];
-        Self::of_packages("postgres", &[&tools[..], &["postgresql"]].concat())
+        Self::of_packages("postgres", &[&system[..], &SHELL_TOOLS].concat())
     }
 
     /// `nginx`: nginx and BusyBox.
