@@ -19,7 +19,7 @@ use swarmlet_integration_tests::{
 use super::machine::Machine;
 use crate::{
     cluster::Cluster,
-    laptop::{computer::Computer, ready_machines},
+    laptop::{STATE, computer::Computer, ready_machines},
     selftest::Report,
 };
 
@@ -86,7 +86,8 @@ fn install(machine: &Machine, dist: &Path) -> Result<()> {
          chmod 755 /usr/local/bin/curl; sh install.sh"
     ))?;
     machine.daemon_answers()?;
-    let daemon = machine.daemon()?.as_raw_nonzero();
+    let daemon = machine.process(&format!("{STATE}/daemon.pid"))?;
+    let daemon = daemon.as_raw_nonzero();
     machine.done(&format!("cmp /opt/tested /proc/{daemon}/exe"))?;
     Ok(())
 }
@@ -116,6 +117,8 @@ fn release_files(scratch: &Path) -> Result<PathBuf> {
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../packaging/release/assemble");
     output_of(
         Command::new(script)
+            // The usual level takes a minute.
+            .env("DPKG_DEB_COMPRESSOR_LEVEL", "0")
             .arg(&directory)
             .args([VERSION, "https://example.com/swarmlet"]),
     )?;
