@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use swarmlet_integration_tests::{
-    Host, Image, Output, sibling_binary, swarmlet_binary, wait_until,
+    Host, Image, Output, alone, sibling_binary, swarmlet_binary, wait_until,
 };
 
 use crate::cluster::{Cluster, SOON};
@@ -21,6 +21,9 @@ const LIMIT: Duration = Duration::from_secs(600);
 
 #[test]
 fn the_tests_of_docker_py_pass_except_those_in_the_guide() -> Result<()> {
+    // `test_service_logs` allows two seconds from the creation of a container to its first line, and beside other tests
+    // Docker alone can need more to start it.
+    alone();
     let cluster = Cluster::without_swarm()?;
     let host = &cluster.hosts[0];
     cluster.start_daemon(host)?;
@@ -148,7 +151,7 @@ fn only_chosen_containers_and_clients_with_a_certificate_have_access() -> Result
     })
 }
 
-/// Runs the commands on a swarm of two nodes. Both leave even after a failure, because other tests get these engines.
+/// Runs the commands on a swarm of two nodes. Both leave afterwards, because the next swarm needs their ports.
 fn transcript(hosts: [&Host; 2], api: fn(&Host) -> String) -> Result<String> {
     let docker = |host: &Host, words: &[&str]| host.docker(&[&["-H", &api(host)], words].concat());
     let run = || {
