@@ -10,7 +10,7 @@ use std::{
 
 use anyhow::{Context, Result};
 
-use crate::{Host, Output, Pid, host::remove_if_there, swarmlet_binary, wait_until};
+use crate::{Host, Output, Pid, swarmlet_binary, wait_until};
 
 /// Time for a command, which may move gigabytes.
 const LIMIT: Duration = Duration::from_secs(600);
@@ -55,10 +55,6 @@ impl<'a> Laptop<'a> {
             project: top.join("shop"),
             cluster: format!("ssh://root@{first}"),
         };
-        // An earlier test may have used the same host as its laptop.
-        for directory in [&laptop.home, &laptop.project] {
-            remove_if_there(fs::remove_dir_all(directory))?;
-        }
         let programs = laptop.home.join("of-servers");
         for directory in [programs.as_path(), &laptop.project, Path::new("/run/sshd")] {
             fs::create_dir_all(directory)?;

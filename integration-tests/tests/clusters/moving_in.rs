@@ -26,21 +26,14 @@ const MAX_ORDERS: u32 = 20_000;
 #[test]
 fn a_stack_of_docker_swarm_moves_in_and_back_without_losing_a_row() -> Result<()> {
     let cluster = Cluster::with_programs()?;
-    let result = start_old_stack(&cluster).and_then(|()| move_under_load(&cluster));
-    // Other tests get these engines.
-    for host in cluster.hosts.iter() {
-        host.docker(&["swarm", "leave", "--force"])?;
-    }
-    result
+    start_old_stack(&cluster)?;
+    move_under_load(&cluster)
 }
 
 #[test]
 fn a_waiting_task_does_not_start_while_docker_swarm_restarts_its_writer() -> Result<()> {
     let cluster = Cluster::without_swarm()?;
-    let host = &cluster.hosts[0];
-    let result = restart_the_old_writer(&cluster, host);
-    host.docker(&["swarm", "leave", "--force"])?;
-    result
+    restart_the_old_writer(&cluster, &cluster.hosts[0])
 }
 
 fn restart_the_old_writer(cluster: &Cluster, host: &Host) -> Result<()> {

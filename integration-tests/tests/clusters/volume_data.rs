@@ -271,7 +271,6 @@ impl Database {
 }
 
 impl Drop for Database {
-    /// Other tests get these hosts next.
     fn drop(&mut self) {
         drop(self.cluster.swarmlet(&["service", "rm", "db"]));
         for host in self.cluster.hosts.iter() {

@@ -72,8 +72,7 @@ impl<'a> Machine<'a> {
         })
     }
 
-    /// Gives the memory of the machine's files back once its processes have ended, which a host that other tests use
-    /// would otherwise keep.
+    /// Gives the memory of the machine's files back once its processes have ended.
     pub(crate) fn remove(self) -> Result<()> {
         let unmount = self
             .host

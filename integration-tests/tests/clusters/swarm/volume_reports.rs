@@ -161,29 +161,20 @@ fn a_full_disk_is_named(cluster: &Cluster) -> Result<()> {
         "mkdir {disk} && mount -t tmpfs -o size=10m tmpfs {disk} && fallocate -l 10100k {disk}/rows"
     );
     one.run("sh", &["-c", &fill])?.success()?;
-    let named = (|| {
-        let place = format!("--constraint node.hostname=={}", one.name());
-        run(
-            cluster,
-            &format!(
-                "service create --name log {place} --mount type=bind,source={disk},target=/log whoami"
-            ),
-        )?;
-        let problem = format!("the disk with {disk} is 99 % full");
-        cluster.wait_for_task("log", "Running", &problem)?;
-        wait_until(SOON, "the finding of doctor", || {
-            let doctor = one.swarmlet(&["doctor"])?;
-            ensure!(doctor.stdout.contains(&problem), "{doctor:?}");
-            Ok(Some(()))
-        })
-    })();
-    // Other tests use this host next.
-    one.run(
-        "sh",
-        &["-c", &format!("umount --lazy {disk} && rmdir {disk}")],
-    )?
-    .success()?;
-    named
+    let place = format!("--constraint node.hostname=={}", one.name());
+    run(
+        cluster,
+        &format!(
+            "service create --name log {place} --mount type=bind,source={disk},target=/log whoami"
+        ),
+    )?;
+    let problem = format!("the disk with {disk} is 99 % full");
+    cluster.wait_for_task("log", "Running", &problem)?;
+    wait_until(SOON, "the finding of doctor", || {
+        let doctor = one.swarmlet(&["doctor"])?;
+        ensure!(doctor.stdout.contains(&problem), "{doctor:?}");
+        Ok(Some(()))
+    })
 }
 
 fn hosts(cluster: &Cluster) -> [&Host; 3] {
