@@ -58,7 +58,7 @@ mod tests {
             monitor.note(&format!(
                 "MemTotal: 983040 kB\nMemFree: 1 kB\nMemAvailable: {available} kB\n"
             ));
-            assert_eq!(alarms.mentions("below 96MiB of 960MiB"), is_raised);
+            assert_eq!(alarms.mentions("below 128MiB of 960MiB"), is_raised);
         }
     }
 }

@@ -34,8 +34,8 @@ const WATCH_MEMORY: &str = r#"systemd-run --quiet --unit least-memory --property
         open my $note, ">", "/run/least-memory"; print $note $least = $free;
     }'"#;
 
-/// Takes memory until a twentieth is left, and keeps it.
-const NEARLY_ALL_MEMORY: &str = r#"while awk '/^MemTotal/ { all = $2 } /^MemAvailable/ { exit $2 < all / 20 }' /proc/meminfo; do
+/// Takes memory until 120 MiB are left, and keeps it.
+const NEARLY_ALL_MEMORY: &str = r#"while awk '/^MemAvailable/ { exit $2 < 120 * 1024 }' /proc/meminfo; do
     head -c 4000000 /dev/zero >>/dev/shm/ballast; done; sleep 3600"#;
 
 pub(crate) fn make_a_cluster(laptop: &Laptop) -> Result<()> {

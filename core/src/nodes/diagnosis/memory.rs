@@ -1,5 +1,9 @@
 //! Decides whether a host is low on memory.
 
+/// The kernel counts the code of running programs as available. A host with less than this evicts it, and may be too slow
+/// to report anything.
+const MIN_THRESHOLD_BYTES: u64 = 128 << 20;
+
 /// A large host with this much left still starts a task.
 const MAX_THRESHOLD_BYTES: u64 = 256 << 20;
 
@@ -29,11 +33,12 @@ impl MemoryLevel {
     }
 }
 
-/// A tenth of a small host's memory. The kernel counts the code of running programs as available, so such a host
-/// becomes slow well before the value reaches zero.
+/// A tenth of the host's memory, within bounds, and never more than half of it.
 #[must_use]
 pub fn low_memory_threshold(total_bytes: u64) -> u64 {
-    (total_bytes / 10).min(MAX_THRESHOLD_BYTES)
+    (total_bytes / 10)
+        .clamp(MIN_THRESHOLD_BYTES, MAX_THRESHOLD_BYTES)
+        .min(total_bytes / 2)
 }
 
 #[cfg(test)]
@@ -41,12 +46,15 @@ mod tests {
     use super::MemoryLevel::{Enough, Low};
 
     #[test]
-    fn memory_is_low_below_a_tenth_and_below_256_mib() {
+    fn memory_is_low_below_a_tenth_within_128_and_256_mib() {
         for (before, available_mib, total_mib, expected) in [
-            (Enough, 100, 1000, Enough),
-            (Enough, 99, 1000, Low),
-            (Low, 124, 1000, Low),
-            (Low, 125, 1000, Enough),
+            (Enough, 128, 464, Enough),
+            (Enough, 127, 464, Low),
+            (Enough, 200, 2000, Enough),
+            (Enough, 199, 2000, Low),
+            (Low, 249, 2000, Low),
+            (Low, 250, 2000, Enough),
+            (Enough, 100, 200, Enough),
             (Enough, 300, 64_000, Enough),
             (Enough, 255, 64_000, Low),
             (Enough, 0, 0, Enough),
