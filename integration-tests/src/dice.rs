@@ -14,7 +14,7 @@ pub struct Dice {
 }
 
 impl Dice {
-    /// The same seed gives the same sequence with one compiler.
+    /// A seed repeats its sequence only with the same Rust version, because the standard hasher may change between versions.
     #[must_use]
     pub fn new(seed: u64) -> Self {
         let throws = AtomicU64::default();

@@ -51,7 +51,7 @@ impl Hosts {
     ///
     /// # Errors
     ///
-    /// Also if the machine has no loop devices.
+    /// Fails like [`Self::start`], and if the machine has no loop devices.
     pub fn start_with_disks(count: u8, image: &Image) -> Result<Self> {
         Self::start_with(count, image, |namespace| Disk::create(namespace).map(Some))
     }

@@ -21,8 +21,8 @@ const LIMIT: Duration = Duration::from_secs(600);
 
 #[test]
 fn the_tests_of_docker_py_pass_except_those_in_the_guide() -> Result<()> {
-    // `test_service_logs` allows two seconds from the creation of a container to its first line, and beside other tests
-    // Docker alone can need more to start it.
+    // `test_service_logs` expects a log line within two seconds of the container's creation. On a busy machine, Docker
+    // can take longer than that to start the container.
     alone();
     let cluster = Cluster::without_swarm()?;
     let host = &cluster.hosts[0];

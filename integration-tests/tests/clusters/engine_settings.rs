@@ -49,7 +49,7 @@ fn lost_firewall_rules_are_a_problem_and_an_update_keeps_the_working_task() -> R
         let before = cluster.started()?;
         script(host, flush)?;
         if stops_starts {
-            // At once, before the node has looked by itself.
+            // Update immediately, before the node's periodic check finds the rules missing.
             let update = host.swarmlet(&["service", "update", "--force", "ng"])?;
             ensure!(update.code == Some(1), "{update:?}");
             ensure!(

@@ -1,7 +1,7 @@
 //! Gives secrets and configs the owners that a container sees if the engine has `userns-remap`.
 //!
-//! The engine then shifts all users and groups of containers. A file of the host's root belongs to nobody there, and one
-//! with the mode 0400 is unreadable.
+//! Such an engine maps the user and group IDs of containers to another range on the host. A file that the host's root owns
+//! appears as owned by `nobody` in a container, which cannot read it if its mode is 0400.
 
 use std::fs;
 use std::io;

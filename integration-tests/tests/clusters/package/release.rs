@@ -25,7 +25,7 @@ use crate::{
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
-/// Serves the release's files for whatever address `install.sh` has, so that the script runs unchanged.
+/// A fake `curl` that copies the requested file from the release directory, so that `install.sh` runs unchanged.
 const CURL: &str = r#"#!/bin/sh
 while [ $# -gt 1 ]; do [ "$1" != -o ] || file=$2; shift; done
 exec cp "/opt/dist/${1##*/}" "$file""#;
