@@ -23,6 +23,7 @@ mod copier;
 mod credentials;
 mod description;
 mod diagnosis;
+mod evictor;
 mod executor;
 pub mod files;
 mod forwarder;

@@ -48,6 +48,11 @@ fn without_protection<T>(path: &Path, spawn: impl FnOnce() -> io::Result<T>) -> 
     child
 }
 
+/// The adjustment of another process.
+pub(crate) fn adjustment_of(pid: u32) -> io::Result<i32> {
+    read(Path::new(&format!("/proc/{pid}/oom_score_adj")))
+}
+
 fn read(path: &Path) -> io::Result<i32> {
     let text = fs::read_to_string(path)?;
     text.trim().parse().map_err(io::Error::other)

@@ -113,7 +113,7 @@ impl Exits {
 
 /// Whether the process belongs to the container. The engine may use another PID namespace, and then its process id is
 /// meaningless here.
-fn is_of(pid: u32, container: &str) -> bool {
+pub(super) fn is_of(pid: u32, container: &str) -> bool {
     pid != 0
         && std::fs::read_to_string(format!("/proc/{pid}/cgroup"))
             .is_ok_and(|groups| groups.contains(container))

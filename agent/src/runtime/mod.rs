@@ -23,6 +23,7 @@ pub(crate) mod tail;
 pub mod volume;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -116,6 +117,19 @@ pub trait Runtime: Send + Sync {
     /// engine. Events report its end from then on.
     fn still_runs(&self, _task: &TaskId, _container: &ContainerStatus) -> bool {
         false
+    }
+
+    /// Kills a container at once, without the engine. It is then reported as out of memory. This blocks.
+    ///
+    /// # Errors
+    /// The container has ended, or the daemon may not kill it.
+    fn evict(
+        &self,
+        _scope: &Scope,
+        _task: &TaskId,
+        _container: &ContainerStatus,
+    ) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
     }
 
     /// Returns the task's container; `None` if there is none.
@@ -487,7 +501,7 @@ pub enum OpenError {
     InvalidHost(String),
     /// The path of the running program is unknown. The process runtime needs it to start shims.
     #[error("cannot find the path of the swarmlet binary")]
-    OwnPath(#[from] std::io::Error),
+    OwnPath(#[from] io::Error),
 }
 
 /// Why a runtime without [`Runtime::attach`] refuses a task that needs a client.

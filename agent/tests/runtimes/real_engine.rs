@@ -16,9 +16,9 @@ use swarmlet_agent::runtime::{
     Container, ContainerState, Health, Listed, Runtime, RuntimeError, RuntimeEvent, Scope,
 };
 use swarmlet_core::model::{
-    ClusterId, ContainerSettings, ContainerSpec, HealthCheck, HealthTest, HealthTiming, Mount,
-    MountKind, MountOptions, NetworkId, NodeId, PortMode, Protocol, Task, TaskNetwork, TaskPort,
-    TmpfsOptions,
+    ClusterId, ContainerSettings, ContainerSpec, ContainerStatus, HealthCheck, HealthTest,
+    HealthTiming, Mount, MountKind, MountOptions, NetworkId, NodeId, PortMode, Protocol, Task,
+    TaskNetwork, TaskPort, TmpfsOptions,
 };
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -285,6 +285,33 @@ async fn what_cannot_work_is_rejected_with_the_engines_reason() {
         }
     }
     assert_eq!(setup.list().await, [], "nothing is left behind");
+}
+
+#[tokio::test]
+async fn an_eviction_kills_only_the_process_of_its_container() {
+    let setup = setup(30);
+    let (victim, other) = (shell(1, "sleep 600"), shell(2, "sleep 600"));
+    let container = setup.start(&victim, &[]).await.unwrap();
+    let other_pid = setup.start(&other, &[]).await.unwrap().pid;
+    let evict = |pid| {
+        let status = ContainerStatus {
+            id: container.id.clone(),
+            pid,
+            ..ContainerStatus::default()
+        };
+        setup.runtime.evict(&setup.scope, &victim.id, &status)
+    };
+    // A status from before a reboot may name any process.
+    evict(other_pid).unwrap_err();
+    evict(container.pid).unwrap();
+    let reason = Some("out of memory".to_owned());
+    setup
+        .reaches(&victim, ContainerState::Exited { code: 137, reason })
+        .await;
+    setup
+        .reaches(&other, ContainerState::Running(Health::Unchecked))
+        .await;
+    setup.clean().await;
 }
 
 #[tokio::test]

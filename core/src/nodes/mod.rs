@@ -5,6 +5,7 @@ pub mod diagnosis;
 pub mod disk_space;
 pub mod divergence;
 pub mod engine_restart;
+pub mod eviction;
 pub mod expulsion;
 pub mod hosts;
 pub mod leader;

@@ -1,6 +1,6 @@
 //! The smallest hosts that the manual names, without swap: machine1 is a manager with 1 GB, and machine2 a worker with 512 MB.
 
-use std::fs;
+use std::{fs, time::Instant};
 
 use anyhow::{Context, Result, ensure};
 use swarmlet_integration_tests::{
@@ -37,6 +37,19 @@ const WATCH_MEMORY: &str = r#"systemd-run --quiet --unit least-memory --property
 /// Takes memory until 120 MiB are left, and keeps it.
 const NEARLY_ALL_MEMORY: &str = r#"while awk '/^MemAvailable/ { exit $2 < 120 * 1024 }' /proc/meminfo; do
     head -c 4000000 /dev/zero >>/dev/shm/ballast; done; sleep 3600"#;
+
+/// Ways to take all memory. In the last two, no single process is large.
+const LEAKS: [(&str, &str); 3] = [
+    ("heap", "exec busybox tail /dev/zero"),
+    (
+        "files",
+        "while head -c 1000000 /dev/zero >>/dev/shm/ballast; do :; done",
+    ),
+    (
+        "children",
+        "while :; do busybox dd if=/dev/zero bs=4M | sleep 3600 & sleep 0.2; done",
+    ),
+];
 
 pub(crate) fn make_a_cluster(laptop: &Laptop) -> Result<()> {
     for machine in laptop.machines() {
@@ -138,16 +151,27 @@ pub(crate) fn a_container_is_killed_before_the_daemon(laptop: &Laptop) -> Result
     laptop.done("swarmlet service rm hog")?;
     wait_for_finding(laptop, false)?;
 
-    laptop.done(&format!(
-        "{create} --name leak nginx busybox tail /dev/zero"
-    ))?;
-    eventually("the end of the task that takes all memory", || {
-        laptop.done("swarmlet service ps --no-trunc leak | grep 'Failed.*memory'")
-    })?;
-    let killed = worker.done("journalctl --quiet --dmesg --grep 'Killed process'")?;
+    let nginx = "docker ps --quiet --filter name=ng. | sort";
+    let containers = worker.done(nginx)?;
+    for (name, script) in LEAKS {
+        fs::write(laptop.directory().join(name), script)?;
+        let started = Instant::now();
+        laptop.done(&format!(
+            r#"{create} --name {name} --shm-size 1g nginx busybox sh -c "$(cat {name})""#
+        ))?;
+        eventually("the end of the task that takes all memory", || {
+            laptop.done(&format!(
+                "swarmlet service ps --no-trunc {name} | grep 'Failed.*out of memory'"
+            ))
+        })?;
+        eprintln!("{name} was reported after {:.0?}", started.elapsed());
+        laptop.done(&format!("swarmlet service rm {name}"))?;
+    }
+    let kills = "journalctl --quiet --grep 'Killed process|killed a task' || true";
+    eprintln!("{}", worker.done(kills)?);
     ensure!(
-        killed.lines().all(|line| line.contains("(busybox)")),
-        "{killed}"
+        worker.done(nginx)? == containers,
+        "a task of ng was replaced"
     );
     ensure!(
         worker.done(processes)? == before,

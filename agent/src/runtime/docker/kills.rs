@@ -1,16 +1,22 @@
-//! Remembers the engine's `oom` events.
+//! Remembers the engine's `oom` events, and the containers that the node has evicted.
 //!
 //! The engine sends one if any process of a container is killed for lack of memory. `OOMKilled` says less: it stays
 //! true if the container later ends for another reason, and Docker 20.10 sets it only when the container ends.
 
 use std::collections::BTreeMap;
+use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bollard::models::ContainerState as EngineState;
+use rustix::process::{Pid, Signal, kill_process};
+use swarmlet_core::model::ContainerStatus;
 use swarmlet_core::moment::nanoseconds;
 
-use crate::runtime::{Container, ContainerState, memory};
+use crate::runtime::{Container, ContainerState, exits, memory};
+
+/// The time of an eviction. It is after every end, because a starved engine may notice the end much later.
+const EVICTED: u64 = u64::MAX;
 
 /// The time of each container's last event, in nanoseconds by the engine's clock. Clones share them.
 #[derive(Debug, Clone, Default)]
@@ -22,6 +28,17 @@ impl Kills {
         let mut all = self.lock();
         let last = all.entry(container.to_owned()).or_default();
         *last = at_ns.max(*last);
+    }
+
+    /// Kills the main process, and with it the whole container.
+    pub(super) fn evict(&self, container: &ContainerStatus) -> io::Result<()> {
+        let pid = i32::try_from(container.pid).ok().and_then(Pid::from_raw);
+        let pid = pid.filter(|_| exits::is_of(container.pid, &container.id));
+        // Locked before the kill, so that no inspection sees the end without its reason.
+        let mut all = self.lock();
+        kill_process(pid.ok_or(io::ErrorKind::NotFound)?, Signal::KILL)?;
+        all.insert(container.id.clone(), EVICTED);
+        Ok(())
     }
 
     pub(super) fn forget(&self, container: &str) {

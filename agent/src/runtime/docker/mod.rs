@@ -335,6 +335,10 @@ impl Runtime for DockerRuntime {
         self.exits.watch(task, &container.id, container.pid)
     }
 
+    fn evict(&self, _: &Scope, _: &TaskId, container: &ContainerStatus) -> std::io::Result<()> {
+        self.kills.evict(container)
+    }
+
     fn inspect<'a>(
         &'a self,
         scope: &'a Scope,

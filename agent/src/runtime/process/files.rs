@@ -43,6 +43,11 @@ impl TaskDir {
         self.0.join("exit.json")
     }
 
+    /// An empty file that says that the agent has killed the task for lack of memory.
+    pub(super) fn evicted(&self) -> PathBuf {
+        self.0.join("evicted")
+    }
+
     /// Takes the lock; `None` if another shim holds it. The lock is held until the file is dropped, and the kernel
     /// releases it however the process ends.
     pub(super) fn lock(&self) -> io::Result<Option<fs::File>> {

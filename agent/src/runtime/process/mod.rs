@@ -36,7 +36,7 @@ use std::time::Duration;
 use futures_util::future::{BoxFuture, FutureExt};
 use futures_util::stream::{self, BoxStream, StreamExt};
 use rustix::process::Signal;
-use swarmlet_core::model::{PortMode, RuntimeKind, Task, TaskId, TaskPort};
+use swarmlet_core::model::{ContainerStatus, PortMode, RuntimeKind, Task, TaskId, TaskPort};
 use swarmlet_proto::durable;
 use tokio::io::AsyncReadExt;
 use tokio::time::timeout;
@@ -150,7 +150,14 @@ impl ProcessRuntime {
         let shim_lives = dir.is_locked().map_err(unreadable)?;
         let started = files::read::<Started>(&dir.started()).map_err(unreadable)?;
         // Read after checking the lock: a shim records the command's end before it releases the lock.
-        let ended = files::read::<Ended>(&dir.exit()).map_err(unreadable)?;
+        let mut ended = files::read::<Ended>(&dir.exit()).map_err(unreadable)?;
+        if let Some(ended) = &mut ended
+            && ended.code == KILLED
+            && dir.evicted().exists()
+        {
+            ended.reason = Some(ContainerStatus::OUT_OF_MEMORY.to_owned());
+            ended.memory_kills += 1;
+        }
         let last_memory_kill = match &ended {
             Some(ended) => ended.memory_kills,
             None => cgroup::memory_kills(&spec.groups).unwrap_or_default(),
@@ -244,6 +251,18 @@ impl Runtime for ProcessRuntime {
         ports: &'a [TaskPort],
     ) -> BoxFuture<'a, Result<Container, RuntimeError>> {
         self.start_task(scope, task, ports).boxed()
+    }
+
+    fn evict(&self, scope: &Scope, task: &TaskId, _: &ContainerStatus) -> io::Result<()> {
+        let dir = TaskDir::of(scope, task);
+        let started = files::read::<Started>(&dir.started())?;
+        let started = started.filter(|started| started.boot == stat::boot());
+        let started = started.ok_or(io::ErrorKind::NotFound)?;
+        if let Err(error) = fs::write(dir.evicted(), "") {
+            tracing::warn!(%task, %error, "cannot record why a task is killed");
+        }
+        stat::kill_group(started.pid, started.start_time);
+        Ok(())
     }
 
     fn inspect<'a>(
