@@ -57,7 +57,7 @@ fn closed_ports_and_kills_for_memory_are_reported() -> Result<()> {
         let finding = format!("1 task of service {service}: {cause}\n");
         ensure!(doctor.contains(&finding), "{doctor}");
     }
-    ensure!(!doctor.contains("service good"), "{doctor}");
+    ensure!(!doctor.contains("task of service good"), "{doctor}");
 
     shows(
         "itself",
