@@ -22,7 +22,7 @@
 //! and that this node has not fetched, nothing shows it.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -237,25 +237,15 @@ impl DockerRuntime {
     /// short name: the engine would start the container without that layer, and report no error.
     pub(super) async fn check_and_sync(
         &self,
-        image: ImageInspect,
+        image: &ImageInspect,
     ) -> Result<Option<String>, RuntimeError> {
-        let id = image.id.unwrap_or_default();
+        let id = image.id.clone().unwrap_or_default();
         // The tasks of a burst share one sync.
         let mut checked = self.durability.checked.lock().await;
         if !self.is_local() || checked.contains(&id) {
             return Ok(None);
         }
-        let data = image
-            .graph_driver
-            .map(|driver| driver.data)
-            .unwrap_or_default();
-        let lists = ["UpperDir", "LowerDir"]
-            .into_iter()
-            .filter_map(|key| data.get(key));
-        let mut links = lists
-            .flat_map(|list| list.split(':'))
-            .map(|layer| Path::new(layer).with_file_name("link"));
-        if let Some(link) = links.find(|link| link.metadata().is_ok_and(|file| file.len() == 0)) {
+        if let Some(link) = empty_link(&image) {
             return Ok(Some(format!("{} is empty", link.display())));
         }
         self.sync_engine().await?;
@@ -282,7 +272,11 @@ impl DockerRuntime {
         };
         // Other versions keep the layers that they share with it.
         for id in record.into_keys() {
-            if self.find_image(&id).await.as_ref().is_err_and(is_damage) {
+            let is_damaged = match self.find_image(&id).await {
+                Ok(found) => self.is_local() && found.as_ref().and_then(empty_link).is_some(),
+                Err(error) => is_damage(&error),
+            };
+            if is_damaged {
                 names.push(id);
             }
         }
@@ -356,6 +350,18 @@ impl DockerRuntime {
             RuntimeError::Refused(format!("cannot write the image to the disk: {error}"))
         })
     }
+}
+
+/// The first file of the classic store that should have the short name of one of the image's layers, but is empty.
+fn empty_link(image: &ImageInspect) -> Option<PathBuf> {
+    let data = &image.graph_driver.as_ref()?.data;
+    let lists = ["UpperDir", "LowerDir"]
+        .into_iter()
+        .filter_map(|key| data.get(key));
+    let mut links = lists
+        .flat_map(|list| list.split(':'))
+        .map(|layer| Path::new(layer).with_file_name("link"));
+    links.find(|link| link.metadata().is_ok_and(|file| file.len() == 0))
 }
 
 /// Whether an image that the engine lists may not be on the disk yet. The caller then joins or repeats the fetch.

@@ -59,7 +59,7 @@ impl DockerRuntime {
             }
         };
         match inspected.await {
-            Ok(Some(image)) => self.check_and_sync(image).await,
+            Ok(Some(image)) => self.check_and_sync(&image).await,
             // The start finds the image missing, and has the task prepared again.
             Ok(None) => Ok(None),
             Err(error) if is_damage(&error) => Ok(Some(error.to_string())),

@@ -73,6 +73,32 @@ fn an_image_that_the_engine_cannot_read_is_fetched_again_and_fails_no_update() -
     Ok(())
 }
 
+#[test]
+fn earlier_versions_do_not_keep_a_damaged_layer() -> Result<()> {
+    let site = site("1s")?;
+    let (cluster, worker) = (&site.cluster, &site.cluster.hosts[1]);
+    site.deploy("two")?;
+    site.deploy("three")?;
+    if !Engine::wants_containerd_store() {
+        let layers = "{{.GraphDriver.Data.UpperDir}}:{{.GraphDriver.Data.LowerDir}}";
+        script(
+            worker,
+            &format!(
+                r#"for layer in $(docker image inspect --format '{layers}' $(docker ps --format '{{{{.Image}}}}') | tr : ' '); do
+                       find "${{layer%/diff}}" -type f -exec truncate --size 0 {{}} +
+                   done"#
+            ),
+        )?;
+    }
+    worker.sync()?;
+    reboot(&site, worker)?;
+    site.wait_until_running()?;
+    ensure!(site.label("/version")? == "three");
+    cluster.swarmlet(&["stack", "rollback", "site"])?;
+    ensure!(site.label("/version")? == "two");
+    Ok(())
+}
+
 /// What a cut leaves of a layer that was not synced.
 const EMPTY_TOP_LAYER: &str = r#"layer=$(docker image inspect --format '{{.GraphDriver.Data.UpperDir}}' "$image")
     find "${layer%/diff}" -type f -exec truncate --size 0 {} +"#;
