@@ -47,10 +47,15 @@ pub enum Duty {
     Memory,
     /// Having the rules that the engine has written to the host's firewall.
     EngineFirewall,
+    /// Having the engine's chains in the host's firewall, which it needs to start containers.
+    EngineChains,
 }
 
 /// A name for programs, the failure with its consequence, and the remedy.
 type Texts = [&'static str; 3];
+
+const RESTART_ENGINE: &str = "keep the host's firewall from flushing all rules, and restart Docker, which also restarts \
+    its containers; on that node, run `systemctl restart docker`";
 
 impl Duty {
     pub(super) fn impairment(self, reason: &str) -> Impairment {
@@ -179,9 +184,13 @@ impl Duty {
             ],
             Self::EngineFirewall => [
                 "engine-firewall",
-                "has lost Docker's firewall rules, so containers cannot reach the internet, and new tasks may fail",
-                "keep the host's firewall from flushing all rules, and restart Docker, which also restarts its \
-                 containers; on that node, run `systemctl restart docker`",
+                "has lost Docker's firewall rules, so containers cannot reach the internet",
+                RESTART_ENGINE,
+            ],
+            Self::EngineChains => [
+                Impairment::ENGINE_CHAINS,
+                "has lost Docker's firewall rules, so containers cannot reach the internet, and new tasks fail",
+                RESTART_ENGINE,
             ],
             Self::FindManagers => [
                 "ec2-managers",

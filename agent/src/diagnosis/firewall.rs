@@ -17,18 +17,28 @@ const INTERVAL_WHILE_MISSING: Duration = Duration::from_secs(2);
 
 /// Starts monitoring, until `stop` is cancelled.
 pub(super) fn start(runtime: Arc<dyn Runtime>, alarms: &Alarms, stop: CancellationToken) {
-    let alarm = alarms.alarm(Duty::EngineFirewall);
+    let rules = alarms.alarm(Duty::EngineFirewall);
+    let chains = alarms.alarm(Duty::EngineChains);
     tokio::spawn(stop.run_until_cancelled_owned(async move {
         loop {
-            let mut pause = INTERVAL;
-            match runtime.firewall_rules().await {
-                FirewallRules::Intact => alarm.clear(),
-                FirewallRules::Missing => {
-                    alarm.raise("iptables lacks rules of Docker's networks");
-                    pause = INTERVAL_WHILE_MISSING;
+            let pause = match runtime.firewall_rules().await {
+                FirewallRules::Intact => {
+                    rules.clear();
+                    chains.clear();
+                    INTERVAL
                 }
-                FirewallRules::Unknown => {}
-            }
+                FirewallRules::Missing => {
+                    rules.raise("iptables lacks rules of Docker's networks");
+                    chains.clear();
+                    INTERVAL_WHILE_MISSING
+                }
+                FirewallRules::MissingChains => {
+                    chains.raise("iptables lacks the chain DOCKER");
+                    rules.clear();
+                    INTERVAL_WHILE_MISSING
+                }
+                FirewallRules::Unknown => INTERVAL,
+            };
             beat::next(pause).await;
         }
     }));

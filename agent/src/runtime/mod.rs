@@ -339,6 +339,8 @@ pub enum FirewallRules {
     Intact,
     /// Another program has removed them.
     Missing,
+    /// Their chains are gone too, so the engine can connect no new container.
+    MissingChains,
     /// The firewall or the engine does not answer.
     Unknown,
 }

@@ -117,6 +117,8 @@ impl Impairment {
     pub const ONE_WRITER: &str = "one-writer";
     /// The duty of a node that is low on memory.
     pub const MEMORY: &str = "memory";
+    /// The duty of a node whose firewall has lost the engine's chains, without which most containers cannot start.
+    pub const ENGINE_CHAINS: &str = "engine-chains";
 
     /// The duty of a node whose firewall keeps the clients of the kernel path from the proxy.
     pub const FALL_BACK: &str = "fall-back";

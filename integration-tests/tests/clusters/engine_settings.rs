@@ -38,7 +38,7 @@ fn lost_firewall_rules_are_a_problem_and_an_update_keeps_the_working_task() -> R
     let cluster = Cluster::of(1)?;
     let host = &cluster.hosts[0];
     cluster.make_swarm(1)?;
-    let flags = "--name=ng --update-monitor=1s --restart-delay=1s --publish=80:80 whoami";
+    let flags = "--name=ng --update-monitor=1s --restart-delay=1s --publish=80:80 --mount=source=files,target=/files whoami";
     cluster.create(&Vec::from_iter(flags.split(' ')))?;
     for (flush, stops_starts) in [
         ("nft flush ruleset", true),
@@ -61,6 +61,12 @@ fn lost_firewall_rules_are_a_problem_and_an_update_keeps_the_working_task() -> R
             host.signal(host.daemon()?, Signal::KILL)?;
         }
         wait_for_problem(host, true)?;
+        let backup = script(
+            host,
+            "s volume backup files files.backup 2>&1 && rm files.backup || true",
+        )?;
+        ensure!(backup.contains(LOST_RULES) == stops_starts, "{backup}");
+        ensure!(!stops_starts || cluster.started()? == before);
         restart_engine(host)?;
         wait_for_problem(host, false)?;
         cluster.all_answer(80)?;

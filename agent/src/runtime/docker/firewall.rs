@@ -45,6 +45,9 @@ const MISSING_CHAIN: [&str; 3] = [
     "Couldn't load target",
 ];
 
+const CANNOT_CONNECT: &str = "Docker cannot connect the container, because its firewall rules were removed: on that node, \
+    run `systemctl restart docker`";
+
 const MASQUERADE_OPTION: &str = "com.docker.network.bridge.enable_ip_masquerade";
 
 /// Two kinds of rule that every version of Docker has for its networks. The trial restores neither.
@@ -140,11 +143,15 @@ impl DockerRuntime {
         if last.is_none() {
             *last = self.try_network().await.ok().map(|trial| (found, trial));
         }
-        match *last {
+        let verdict = match *last {
             Some((_, trial)) if is_readable || trial == Trial::LacksChain => trial.verdict(found),
             Some(_) => FirewallRules::Intact,
             None => FirewallRules::Unknown,
+        };
+        if verdict == FirewallRules::Missing && is_chain_missing().await {
+            return FirewallRules::MissingChains;
         }
+        verdict
     }
 
     async fn try_network(&self) -> Result<Trial, RuntimeError> {
@@ -198,7 +205,7 @@ impl DockerRuntime {
         let lacks_chains = || async {
             self.firewall.is_monitored.load(Ordering::Relaxed)
                 && is_chain_missing().await
-                && self.check_firewall().await == FirewallRules::Missing
+                && self.check_firewall().await == FirewallRules::MissingChains
         };
         if !lacks_chains().await {
             return Ok(());
@@ -216,11 +223,19 @@ impl DockerRuntime {
         if can_start {
             return Ok(());
         }
-        Err(RuntimeError::Rejected(
-            "Docker cannot connect the container, because its firewall rules were removed: on that node, run \
-             `systemctl restart docker`"
-                .to_owned(),
-        ))
+        Err(RuntimeError::Rejected(CANNOT_CONNECT.to_owned()))
+    }
+}
+
+/// Replaces the engine's error about a missing chain, which names no remedy. A reload of firewalld causes it for a moment
+/// too, so the start is still tried again.
+pub(super) fn explain(error: RuntimeError) -> RuntimeError {
+    match error {
+        RuntimeError::Refused(reason) if lacks_chain(&reason) => {
+            tracing::warn!(reason, "the engine lacks a chain of the firewall");
+            RuntimeError::Refused(CANNOT_CONNECT.to_owned())
+        }
+        other => other,
     }
 }
 

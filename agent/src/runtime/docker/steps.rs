@@ -13,7 +13,9 @@ use swarmlet_core::model::{Task, TaskId, TaskPort};
 use super::creations::Creation;
 use super::durability::is_damage;
 use super::shutdown::Run;
-use super::{Answer, CALL_DEADLINE, DockerRuntime, create, hosts, inner_volumes, label, network};
+use super::{
+    Answer, CALL_DEADLINE, DockerRuntime, create, firewall, hosts, inner_volumes, label, network,
+};
 use crate::runtime::{Container, ContainerState, RuntimeError, Scope, socket_relay};
 
 /// Time limit for creating a container, which includes copying the image's files into new volumes. The request ends
@@ -47,7 +49,7 @@ impl DockerRuntime {
                     .await?;
                 Err(RuntimeError::Unprepared(error.to_string()))
             }
-            (started, _) => started,
+            (started, _) => started.map_err(firewall::explain),
         }
     }
 

@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use crate::backup_schedule::mounts_of;
 use crate::model::{
-    Availability, Node, NodeId, NodeState, Operation, OperationId, OperationKind, OperationPhase,
-    Role, RuntimeKind, Service, Task, TaskState, Timestamp, Version, Volume,
+    Availability, Impairment, Node, NodeId, NodeState, Operation, OperationId, OperationKind,
+    OperationPhase, ProblemKind, Role, RuntimeKind, Service, Task, TaskState, Timestamp, Version,
+    Volume,
 };
 use crate::rules::members::{MemberVolumes, hinders_stop};
 use crate::state::State;
@@ -87,13 +88,18 @@ pub fn plan_move(state: &State, name: &str, target: &Node) -> Result<Option<Plan
     if record(state, name)?.is_some_and(|volume| volume.node == target.id) {
         return Ok(None);
     }
-    let source = &owner(state, name)?.id;
+    let owner = owner(state, name)?;
+    let source = &owner.id;
     let mut volumes = companions(state, name);
     volumes.retain(|other| tying(state, other).is_some_and(|it| it.node == *source));
     check_certain(state, volumes.iter().cloned())?;
     let mut names = volumes.iter();
     refuse(names.find_map(|name| anonymous_data::hinders_move(state, name)))?;
     check_target(state, &volumes, target)?;
+    // A host with a notice may end soon, and its data is better off on a node that needs a repair.
+    if owner.noticed().is_none() {
+        check_engine_starts(target)?;
+    }
     refuse(hinders_stop(state, &volumes))?;
     Ok(Some(Plan {
         kind: OperationKind::Move,
@@ -381,15 +387,32 @@ fn check_restartable(state: &State, name: &str, node: &Node) -> Result<(), Refus
     let mut tasks = state.tasks_on(&node.id);
     let task = tasks
         .find(|it| it.is_member() && it.is_live() && it.volumes().iter().any(|one| one == name));
-    let Some(task) = task.filter(|_| node.spec.availability != Availability::Active) else {
+    let Some(task) = task else {
         return Ok(());
     };
+    if node.spec.availability == Availability::Active {
+        return check_engine_starts(node);
+    }
     let (task, host) = (task.name(), &node.description.hostname);
     Err(Refused(format!(
         "task {task} would not start again, because {host} is paused or drained: activate the node first with \
          `swarmlet node update --availability active {host}`; to move the volume instead, run `swarmlet volume move \
          {name} NODE`"
     )))
+}
+
+fn check_engine_starts(node: &Node) -> Result<(), Refused> {
+    let mut kinds = node.problems.iter().map(|problem| &problem.kind);
+    let lacks_chains = kinds.any(
+        |kind| matches!(kind, ProblemKind::Impaired(found) if found.duty == Impairment::ENGINE_CHAINS),
+    );
+    refuse(lacks_chains.then(|| {
+        format!(
+            "the volume's tasks would not start again, because {} has lost Docker's firewall rules: first repair it as \
+             advised by `swarmlet doctor`",
+            node.description.hostname
+        )
+    }))
 }
 
 /// A task outlives its daemon. If the volume got another node meanwhile, clients could write to both copies.

@@ -1,5 +1,7 @@
 use super::*;
-use crate::model::{Availability, OperationId, Problem, ProblemKind, ServiceSpec, TaskState};
+use crate::model::{
+    Availability, Impairment, OperationId, Problem, ProblemKind, ServiceSpec, TaskState,
+};
 use crate::testing::{World, node_id, service_id, spec, volume};
 
 pub(super) fn with_volumes(name: &str, volumes: &[&str]) -> ServiceSpec {
@@ -346,6 +348,34 @@ fn a_task_that_could_not_start_again_is_not_stopped() {
         let restore = plan_restore(&world.state, "data", None);
         assert!(!restore.is_ok_and(|plan| plan.target == Some(node_id(1))));
         assert!(moving(&world, 2).is_ok());
+    }
+}
+
+#[test]
+fn a_task_is_not_stopped_for_a_node_whose_engine_cannot_start_it() {
+    for (duty, is_refused) in [
+        (Impairment::ENGINE_CHAINS, true),
+        ("engine-firewall", false),
+    ] {
+        let mut world = world(|_| {});
+        let kind = ProblemKind::Impaired(Impairment {
+            duty: duty.to_owned(),
+            failure: String::new(),
+            reason: String::new(),
+            remedy: String::new(),
+        });
+        for id in [1, 2].map(node_id) {
+            let (since, kind) = (world.now, kind.clone());
+            let problems = vec![Problem { since, kind }];
+            world.ok(Command::ReportProblems { id, problems });
+        }
+        let refusals = [
+            plan_backup(&world.state, "data").is_err(),
+            plan_restore(&world.state, "data", None).is_err(),
+            moving(&world, 2).is_err(),
+        ];
+        assert_eq!(refusals, [is_refused; 3], "{duty}");
+        assert!(moving(&world, 3).is_ok());
     }
 }
 
