@@ -32,7 +32,7 @@ use crate::connector::Connector;
 use crate::credentials::Credentials;
 use crate::description::{GenericResources, NodeFacts};
 use crate::diagnosis::{self, Told, Watched, Watcher};
-use crate::evictor::Evictor;
+use crate::evictor;
 use crate::executor::Executor;
 use crate::files::{Files, Vault};
 use crate::membership::Membership;
@@ -280,7 +280,7 @@ impl Agent {
         let (publisher, executor, carrier) = streams(&identities, &runtime, &scope, &sink, &stop);
         let cleaner = Cleaner::new(&runtime, &scope, &identities, &connected);
         let credentials = Credentials::new(&scope, &identities, &connected, &store, &suggested);
-        Evictor::spawn(&runtime, &scope, &told.statuses);
+        evictor::start(runtime.clone(), scope.clone(), stop.clone());
         let session = Session {
             agent: random(),
             sink,

@@ -1,115 +1,98 @@
 //! Kills a container when the host has no memory left. `swarmlet_core::eviction` decides.
 //!
-//! The host hardly runs at that time, because every page of code must be read from the disk again. So this is a separate
-//! thread that only uses the kernel's files. It waits for no other part of the agent, and not for the engine.
+//! Other programs hardly run at that time, because they must read their code from the disk again and again. The daemon's
+//! code is [locked](oom::lock_code). This separate thread waits for no other part of the agent, and not for the engine.
 
 use std::collections::BTreeSet;
-use std::fs::{read_dir, read_to_string};
+use std::fs::read_to_string;
 use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 
 use swarmlet_core::eviction::{EvictionCandidate, MemoryPressure, MemorySample, choose_victim};
-use swarmlet_core::model::{ContainerStatus, TaskId};
+use swarmlet_core::model::RuntimeKind;
 use swarmlet_primitives::byte_size;
-use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
 
 use crate::host_use::kibibytes;
 use crate::oom;
-use crate::runtime::{Runtime, Scope};
-use crate::task_use::{Readings, family};
-use crate::worker::Outbox;
+use crate::runtime::{ContainerProcesses, Runtime, Scope};
+use crate::task_use::{all_processes, memory_of};
 
 /// A sample takes microseconds, and the kill must come well before the managers miss the node.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 
-pub(crate) struct Evictor {
-    runtime: Arc<dyn Runtime>,
-    scope: Scope,
-    statuses: watch::Receiver<Outbox>,
+/// Starts the thread, which runs until `stop` is cancelled.
+pub(crate) fn start(runtime: Arc<dyn Runtime>, scope: Scope, stop: CancellationToken) {
+    let builder = thread::Builder::new().name("evictor".to_owned());
+    if let Err(error) = builder.spawn(move || run(runtime.as_ref(), &scope, &stop)) {
+        tracing::warn!(%error, "cannot watch the host's memory");
+    }
 }
 
-impl Evictor {
-    /// The thread ends after the worker.
-    pub(crate) fn spawn(
-        runtime: &Arc<dyn Runtime>,
-        scope: &Scope,
-        statuses: &watch::Receiver<Outbox>,
-    ) {
-        let evictor = Self {
-            runtime: runtime.clone(),
-            scope: scope.clone(),
-            statuses: statuses.clone(),
-        };
-        let builder = thread::Builder::new().name("evictor".to_owned());
-        if let Err(error) = builder.spawn(move || evictor.run()) {
-            tracing::warn!(%error, "cannot watch the host's memory");
-        }
-    }
-
-    fn run(self) {
-        let (started, mut pressure) = (Instant::now(), MemoryPressure::default());
-        while self.statuses.has_changed().is_ok() {
-            if let Some(sample) = sample(started.elapsed(), |path| read_to_string(path).ok())
-                && pressure.needs_eviction(sample)
-            {
-                let containers = self.statuses.borrow().running();
-                if evict(self.runtime.as_ref(), &self.scope, &sample, containers) {
-                    pressure.note_eviction(started.elapsed());
+fn run(runtime: &dyn Runtime, scope: &Scope, stop: &CancellationToken) {
+    let (started, mut pressure) = (Instant::now(), MemoryPressure::default());
+    let measure = || sample(started.elapsed(), |path| read_to_string(path).ok());
+    while !stop.is_cancelled() {
+        if let Some(host) = measure()
+            && pressure.needs_eviction(host)
+            && let Some((victim, memory_bytes)) = find_victim(runtime.kind(), runtime.processes(scope), &host)
+            // The search takes seconds on such a host. The kernel may have killed the cause meanwhile.
+            && measure().is_some_and(|now| now.is_short())
+        {
+            let result = runtime.evict(scope, &victim);
+            pressure.note_eviction(started.elapsed());
+            let (task, memory) = (&victim.task, byte_size::binary(memory_bytes));
+            match result {
+                Ok(()) => {
+                    tracing::warn!(%task, %memory, "killed a task because the host is out of memory")
+                }
+                Err(error) => {
+                    tracing::warn!(%task, %memory, %error, "the host is out of memory, but a task cannot be killed")
                 }
             }
-            thread::sleep(SAMPLE_INTERVAL);
         }
+        thread::sleep(SAMPLE_INTERVAL);
     }
 }
 
-/// Returns whether a container was killed.
-fn evict(
-    runtime: &dyn Runtime,
-    scope: &Scope,
+/// The container to kill, with its bytes of memory.
+fn find_victim(
+    runtime: RuntimeKind,
+    mut containers: Vec<ContainerProcesses>,
     host: &MemorySample,
-    mut containers: Vec<(TaskId, ContainerStatus)>,
-) -> bool {
-    let of_tasks = containers.iter().flat_map(|(_, found)| family(found.pid));
-    // Read first, because a command of `exec` is no descendant of its container, and must not outgrow it meanwhile.
-    let largest_other_bytes = largest_process_except(&of_tasks.collect());
-    let readings = Readings::take(runtime.kind(), containers.clone());
-    let mut candidates = Vec::new();
-    containers.retain(|(part, container)| {
-        let Some((_, memory_bytes)) = readings.of(part) else {
-            return false;
-        };
-        candidates.push(EvictionCandidate {
-            memory_bytes,
-            oom_score_adj: oom::adjustment_of(container.pid).unwrap_or_default(),
-        });
-        true
-    });
-    let Some(position) = choose_victim(host, &candidates, largest_other_bytes) else {
-        return false;
+) -> Option<(ContainerProcesses, u64)> {
+    let of_tasks = containers.iter().flat_map(|container| &container.pids);
+    let largest_other_bytes = largest_process_except(&of_tasks.copied().collect());
+    let rate = |container: &ContainerProcesses| {
+        let mut pids = container.pids.iter();
+        pids.find_map(|&pid| {
+            Some(EvictionCandidate {
+                memory_bytes: memory_of(runtime, pid, &container.id)?,
+                oom_score_adj: oom::adjustment_of(pid).ok()?,
+            })
+        })
     };
-    let (task, container) = &containers[position];
-    let result = runtime.evict(scope, task, container);
-    let memory = byte_size::binary(candidates[position].memory_bytes);
-    match &result {
-        Ok(()) => tracing::warn!(%task, %memory, "killed a task because the host is out of memory"),
-        Err(error) => {
-            tracing::warn!(%task, %memory, %error, "cannot kill a task although the host is out of memory")
-        }
-    }
-    result.is_ok()
+    let mut candidates = Vec::new();
+    containers.retain(|container| {
+        rate(container)
+            .map(|found| candidates.push(found))
+            .is_some()
+    });
+    let position = choose_victim(host, &candidates, largest_other_bytes)?;
+    Some((
+        containers.swap_remove(position),
+        candidates[position].memory_bytes,
+    ))
 }
 
 /// The private memory of the largest other process, in bytes.
 fn largest_process_except(excluded: &BTreeSet<u32>) -> u64 {
-    let entries = read_dir("/proc").into_iter().flatten().flatten();
-    let pids = entries.filter_map(|entry| entry.file_name().to_str()?.parse::<u32>().ok());
-    let sizes = pids
-        .filter(|pid| !excluded.contains(pid))
-        .filter_map(|pid| {
-            let status = read_to_string(format!("/proc/{pid}/status")).ok()?;
-            kibibytes(&status, "RssAnon:")
-        });
+    let others = all_processes().filter(|pid| !excluded.contains(pid));
+    let sizes = others.filter_map(|pid| {
+        let status = read_to_string(format!("/proc/{pid}/status")).ok()?;
+        kibibytes(&status, "RssAnon:")
+    });
     sizes.max().unwrap_or_default() << 10
 }
 

@@ -95,6 +95,17 @@ impl Readings {
     }
 }
 
+/// The bytes of memory of a container, or of a plain process and its descendants. This blocks.
+pub(crate) fn memory_of(runtime: RuntimeKind, pid: u32, container: &str) -> Option<u64> {
+    match runtime {
+        RuntimeKind::Docker => {
+            let read = |path: &str| read_to_string(path).ok();
+            group_memory(&read(&format!("/proc/{pid}/cgroup"))?, container, read)
+        }
+        RuntimeKind::Process => Some(family_use(pid).1),
+    }
+}
+
 /// The containers of a task that have a process, by the identifiers of its parts. While sidecars
 /// start, one of them may count as an earlier one.
 pub(crate) fn running(task: &TaskId, status: &TaskStatus) -> Vec<(TaskId, ContainerStatus)> {
@@ -181,6 +192,12 @@ fn family_use(pid: u32) -> (Duration, u64) {
         )
     });
     (times.sum(), kibibytes.sum::<u64>() << 10)
+}
+
+/// Every process of the host. This blocks.
+pub(crate) fn all_processes() -> impl Iterator<Item = u32> {
+    let entries = read_dir("/proc").into_iter().flatten().flatten();
+    entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok())
 }
 
 /// A process and its descendants. This blocks.

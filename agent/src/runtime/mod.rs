@@ -119,16 +119,17 @@ pub trait Runtime: Send + Sync {
         false
     }
 
+    /// The processes of all containers, without the engine. A container may take all memory before its start has returned,
+    /// so these include containers that no status names yet. This blocks.
+    fn processes(&self, _scope: &Scope) -> Vec<ContainerProcesses> {
+        Vec::new()
+    }
+
     /// Kills a container at once, without the engine. It is then reported as out of memory. This blocks.
     ///
     /// # Errors
     /// The container has ended, or the daemon may not kill it.
-    fn evict(
-        &self,
-        _scope: &Scope,
-        _task: &TaskId,
-        _container: &ContainerStatus,
-    ) -> io::Result<()> {
+    fn evict(&self, _scope: &Scope, _container: &ContainerProcesses) -> io::Result<()> {
         Err(io::ErrorKind::Unsupported.into())
     }
 
@@ -393,6 +394,17 @@ pub struct Container {
     /// Grows each time the kernel kills one of its processes for lack of memory. Zero if no kill is known, and one if
     /// the runtime knows only that there was a kill.
     pub last_memory_kill: u64,
+}
+
+/// A container that has at least one process.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ContainerProcesses {
+    /// The task that it runs.
+    pub task: TaskId,
+    /// The runtime's identifier for it.
+    pub id: String,
+    /// For a task without a control group, the first one is the ancestor of the others.
+    pub pids: Vec<u32>,
 }
 
 /// The state of a container.

@@ -10,9 +10,7 @@ use swarmlet_agent::runtime::process::ProcessRuntime;
 use swarmlet_agent::runtime::{
     Container, ContainerState, Health, Runtime, RuntimeError, RuntimeEvent, Scope,
 };
-use swarmlet_core::model::{
-    ClusterId, ContainerSpec, ContainerStatus, NodeId, PortMode, Protocol, Task, TaskPort,
-};
+use swarmlet_core::model::{ClusterId, ContainerSpec, NodeId, PortMode, Protocol, Task, TaskPort};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::support::with_container;
@@ -295,17 +293,15 @@ async fn an_evicted_task_is_out_of_memory_also_for_the_next_daemon() {
     let mut setup = Setup::new();
     let task = shell(1, "sleep 600");
     setup.start(&task).await;
-    let status = ContainerStatus::default();
-    setup
-        .runtime
-        .evict(&setup.scope, &task.id, &status)
-        .unwrap();
+    let found = setup.runtime.processes(&setup.scope);
+    setup.runtime.evict(&setup.scope, &found[0]).unwrap();
     setup.runtime = runtime();
     setup.end(&task).await;
     let found = setup.inspect(&task).await.unwrap();
     let reason = Some("out of memory".to_owned());
     assert_eq!(found.state, ContainerState::Exited { code: 137, reason });
     assert_eq!(found.last_memory_kill, 1);
+    assert_eq!(setup.runtime.processes(&setup.scope), []);
 }
 
 #[tokio::test]

@@ -16,9 +16,9 @@ use swarmlet_agent::runtime::{
     Container, ContainerState, Health, Listed, Runtime, RuntimeError, RuntimeEvent, Scope,
 };
 use swarmlet_core::model::{
-    ClusterId, ContainerSettings, ContainerSpec, ContainerStatus, HealthCheck, HealthTest,
-    HealthTiming, Mount, MountKind, MountOptions, NetworkId, NodeId, PortMode, Protocol, Task,
-    TaskNetwork, TaskPort, TmpfsOptions,
+    ClusterId, ContainerSettings, ContainerSpec, HealthCheck, HealthTest, HealthTiming, Mount,
+    MountKind, MountOptions, NetworkId, NodeId, PortMode, Protocol, Task, TaskNetwork, TaskPort,
+    TmpfsOptions,
 };
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -289,21 +289,17 @@ async fn what_cannot_work_is_rejected_with_the_engines_reason() {
 
 #[tokio::test]
 async fn an_eviction_kills_only_the_process_of_its_container() {
-    let setup = setup(30);
+    let setup = setup(8);
     let (victim, other) = (shell(1, "sleep 600"), shell(2, "sleep 600"));
     let container = setup.start(&victim, &[]).await.unwrap();
     let other_pid = setup.start(&other, &[]).await.unwrap().pid;
-    let evict = |pid| {
-        let status = ContainerStatus {
-            id: container.id.clone(),
-            pid,
-            ..ContainerStatus::default()
-        };
-        setup.runtime.evict(&setup.scope, &victim.id, &status)
-    };
-    // A status from before a reboot may name any process.
-    evict(other_pid).unwrap_err();
-    evict(container.pid).unwrap();
+    let mut found = setup.runtime.processes(&setup.scope);
+    assert_eq!(found.len(), 2);
+    found.retain(|found| found.task == victim.id);
+    assert!(found[0].pids.contains(&container.pid));
+    // Another container may get the number of a process that has ended since.
+    found[0].pids.push(other_pid);
+    setup.runtime.evict(&setup.scope, &found[0]).unwrap();
     let reason = Some("out of memory".to_owned());
     setup
         .reaches(&victim, ContainerState::Exited { code: 137, reason })

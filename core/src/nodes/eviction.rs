@@ -34,7 +34,13 @@ pub struct MemorySample {
 }
 
 impl MemorySample {
-    /// A host with less available memory may be exhausted. The warning of `doctor` comes at twice this amount.
+    /// Whether so little is available that the host may be exhausted.
+    #[must_use]
+    pub fn is_short(&self) -> bool {
+        self.available_bytes < self.threshold_bytes()
+    }
+
+    /// The warning of `doctor` comes at twice this amount.
     fn threshold_bytes(&self) -> u64 {
         low_memory_threshold(self.total_bytes) / 2
     }

@@ -6,6 +6,7 @@
 //! `docker rename` changes it.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bollard::models::ContainerSummary;
@@ -13,6 +14,11 @@ use swarmlet_core::model::TaskId;
 
 use super::cache::Summary;
 use super::label;
+use crate::runtime::ContainerProcesses;
+use crate::task_use::all_processes;
+
+/// A shorter identifier could also occur in the control group of any other process.
+const ID_LENGTH: usize = 64;
 
 /// A container that has the labels of a task.
 #[derive(Debug, Clone)]
@@ -74,6 +80,27 @@ impl Identities {
 
     pub(super) fn of(&self, task: &TaskId) -> Option<String> {
         self.lock().get(task).cloned()
+    }
+
+    /// Finds the processes of the containers by their control groups, whose paths contain the identifiers. This blocks.
+    pub(super) fn processes(&self) -> Vec<ContainerProcesses> {
+        let known = self.lock().clone().into_iter();
+        let mut containers: Vec<_> = known
+            .filter(|(_, id)| id.len() == ID_LENGTH)
+            .map(|(task, id)| ContainerProcesses {
+                task,
+                id,
+                pids: Vec::new(),
+            })
+            .collect();
+        for pid in all_processes() {
+            let groups = fs::read_to_string(format!("/proc/{pid}/cgroup")).unwrap_or_default();
+            if let Some(container) = containers.iter_mut().find(|one| groups.contains(&one.id)) {
+                container.pids.push(pid);
+            }
+        }
+        containers.retain(|container| !container.pids.is_empty());
+        containers
     }
 
     /// Keeps the tasks' own containers, removes copies, and records the identifiers.

@@ -9,11 +9,11 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bollard::models::ContainerState as EngineState;
-use rustix::process::{Pid, Signal, kill_process};
-use swarmlet_core::model::ContainerStatus;
+use rustix::process::{Signal, kill_process};
 use swarmlet_core::moment::nanoseconds;
 
-use crate::runtime::{Container, ContainerState, exits, memory};
+use crate::runtime::process::stat::pid_of;
+use crate::runtime::{Container, ContainerProcesses, ContainerState, exits, memory};
 
 /// The time of an eviction. It is after every end, because a starved engine may notice the end much later.
 const EVICTED: u64 = u64::MAX;
@@ -30,13 +30,17 @@ impl Kills {
         *last = at_ns.max(*last);
     }
 
-    /// Kills the main process, and with it the whole container.
-    pub(super) fn evict(&self, container: &ContainerStatus) -> io::Result<()> {
-        let pid = i32::try_from(container.pid).ok().and_then(Pid::from_raw);
-        let pid = pid.filter(|_| exits::is_of(container.pid, &container.id));
+    /// Kills the processes that still belong to the container.
+    pub(super) fn evict(&self, container: &ContainerProcesses) -> io::Result<()> {
         // Locked before the kill, so that no inspection sees the end without its reason.
         let mut all = self.lock();
-        kill_process(pid.ok_or(io::ErrorKind::NotFound)?, Signal::KILL)?;
+        let pids = container.pids.iter().copied();
+        let own = pids.filter(|pid| exits::is_of(*pid, &container.id));
+        let mut result = Err(io::ErrorKind::NotFound.into());
+        for pid in own.filter_map(pid_of) {
+            result = result.or(kill_process(pid, Signal::KILL).map_err(io::Error::from));
+        }
+        result?;
         all.insert(container.id.clone(), EVICTED);
         Ok(())
     }

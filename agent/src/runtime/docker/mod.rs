@@ -98,8 +98,8 @@ use super::exits::Exits;
 use super::log::{LogLine, LogQuery};
 use super::volume::{HostVolume, HostVolumes, WrittenMount};
 use super::{
-    Container, Engine, FirewallRules, Listed, OpenError, Runtime, RuntimeError, RuntimeEvent,
-    Scope, go_arch,
+    Container, ContainerProcesses, Engine, FirewallRules, Listed, OpenError, Runtime, RuntimeError,
+    RuntimeEvent, Scope, go_arch,
 };
 
 /// The engine's default address.
@@ -335,7 +335,11 @@ impl Runtime for DockerRuntime {
         self.exits.watch(task, &container.id, container.pid)
     }
 
-    fn evict(&self, _: &Scope, _: &TaskId, container: &ContainerStatus) -> std::io::Result<()> {
+    fn processes(&self, _scope: &Scope) -> Vec<ContainerProcesses> {
+        self.identities.processes()
+    }
+
+    fn evict(&self, _scope: &Scope, container: &ContainerProcesses) -> std::io::Result<()> {
         self.kills.evict(container)
     }
 

@@ -47,9 +47,10 @@ use super::exec::{ExecCommand, Execution};
 use super::log::{LogLine, LogQuery};
 use super::memory::KILLED;
 use super::{
-    Container, ContainerState, Engine, Health, Listed, Runtime, RuntimeError, RuntimeEvent, Scope,
-    machine, plain_files,
+    Container, ContainerProcesses, ContainerState, Engine, Health, Listed, Runtime, RuntimeError,
+    RuntimeEvent, Scope, machine, plain_files,
 };
+use crate::task_use::family;
 
 /// Time limit for a shim to start its command. It only opens files and forks.
 const START_DEADLINE: Duration = Duration::from_secs(20);
@@ -253,11 +254,23 @@ impl Runtime for ProcessRuntime {
         self.start_task(scope, task, ports).boxed()
     }
 
-    fn evict(&self, scope: &Scope, task: &TaskId, _: &ContainerStatus) -> io::Result<()> {
+    fn processes(&self, scope: &Scope) -> Vec<ContainerProcesses> {
+        let tasks = task_ids(&scope.dir).unwrap_or_default().into_iter();
+        let find = |task: TaskId| {
+            let started = running(&TaskDir::of(scope, &task))?;
+            Some(ContainerProcesses {
+                id: task.to_string(),
+                task,
+                pids: family(started.pid),
+            })
+        };
+        tasks.filter_map(find).collect()
+    }
+
+    fn evict(&self, scope: &Scope, container: &ContainerProcesses) -> io::Result<()> {
+        let task = &container.task;
         let dir = TaskDir::of(scope, task);
-        let started = files::read::<Started>(&dir.started())?;
-        let started = started.filter(|started| started.boot == stat::boot());
-        let started = started.ok_or(io::ErrorKind::NotFound)?;
+        let started = running(&dir).ok_or(io::ErrorKind::NotFound)?;
         if let Err(error) = fs::write(dir.evicted(), "") {
             tracing::warn!(%task, %error, "cannot record why a task is killed");
         }
@@ -344,6 +357,14 @@ impl Runtime for ProcessRuntime {
     ) -> BoxFuture<'a, Result<Execution, RuntimeError>> {
         async move { exec::start(&TaskDir::of(scope, task), command) }.boxed()
     }
+}
+
+/// The process of a task, unless it has ended.
+fn running(dir: &TaskDir) -> Option<Started> {
+    let started = files::read::<Started>(&dir.started()).ok()??;
+    let is_same =
+        started.boot == stat::boot() && stat::start_time(started.pid) == Some(started.start_time);
+    is_same.then_some(started)
 }
 
 /// Handles a killed shim. Without the shim, the exit code of the command cannot be learned, so the command is killed

@@ -56,7 +56,7 @@ pub(super) fn kill_group(pid: u32, started: u64) {
 }
 
 /// Converts a process id for the system calls.
-pub(super) fn pid_of(pid: u32) -> Option<Pid> {
+pub(in crate::runtime) fn pid_of(pid: u32) -> Option<Pid> {
     Pid::from_raw(i32::try_from(pid).ok()?)
 }
 
