@@ -1,4 +1,4 @@
-//! Makes the kernel kill a container before the daemon when the host runs out of memory.
+//! Protects the daemon when the host runs out of memory: its code stays in memory, and the kernel kills a container first.
 //!
 //! The kernel kills the process with the highest score: its share of the memory in thousandths, plus an adjustment.
 //! Children inherit the adjustment. Containers do not, because the engine starts them.
@@ -6,6 +6,12 @@
 use std::path::Path;
 use std::sync::{Mutex, PoisonError};
 use std::{fs, io};
+
+use rustix::mm::{MlockAllFlags, mlockall};
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+
+/// The limit counts whole mappings, used or not: the program, and the main thread's stack as it grows.
+const LOCK_LIMIT_BYTES: u64 = 256 << 20;
 
 const OWN_ADJUSTMENT: &str = "/proc/self/oom_score_adj";
 
@@ -23,6 +29,24 @@ pub fn protect() -> io::Result<()> {
         fs::write(path, PROTECTED.to_string())?;
     }
     Ok(())
+}
+
+/// Keeps the code that the daemon has used in memory. On a host without free memory, the kernel would drop each page
+/// before its next use, and the daemon could neither send a heartbeat nor kill a container.
+///
+/// Call it before the first thread starts. Later mappings are not locked, so the allocator can still return memory.
+///
+/// # Errors
+/// The process lacks `CAP_SYS_RESOURCE`.
+pub fn lock_code() -> io::Result<()> {
+    let limit = getrlimit(Resource::Memlock);
+    let raise = |bytes: Option<u64>| bytes.map(|bytes| bytes.max(LOCK_LIMIT_BYTES));
+    let raised = Rlimit {
+        current: raise(limit.current),
+        maximum: raise(limit.maximum),
+    };
+    setrlimit(Resource::Memlock, raised)?;
+    Ok(mlockall(MlockAllFlags::CURRENT | MlockAllFlags::ONFAULT)?)
 }
 
 /// Starts a process of a task, which must not inherit the protection.

@@ -38,16 +38,19 @@ const WATCH_MEMORY: &str = r#"systemd-run --quiet --unit least-memory --property
 const NEARLY_ALL_MEMORY: &str = r#"while awk '/^MemAvailable/ { exit $2 < 120 * 1024 }' /proc/meminfo; do
     head -c 4000000 /dev/zero >>/dev/shm/ballast; done; sleep 3600"#;
 
-/// Ways to take all memory. In the last two, no single process is large.
-const LEAKS: [(&str, &str); 3] = [
-    ("heap", "exec busybox tail /dev/zero"),
+/// Ways to take all memory, with the task's error. The kernel may be first to kill a large process, and a starved engine may
+/// then miss the reason. In the other cases, the kernel would choose a wrong process.
+const LEAKS: [(&str, &str, &str); 3] = [
+    ("heap", "exec busybox tail /dev/zero", "(137)"),
     (
         "files",
         "while head -c 1000000 /dev/zero >>/dev/shm/ballast; do :; done",
+        "out of memory",
     ),
     (
         "children",
         "while :; do busybox dd if=/dev/zero bs=4M | sleep 3600 & sleep 0.2; done",
+        "out of memory",
     ),
 ];
 
@@ -153,7 +156,7 @@ pub(crate) fn a_container_is_killed_before_the_daemon(laptop: &Laptop) -> Result
 
     let nginx = "docker ps --quiet --filter name=ng. | sort";
     let containers = worker.done(nginx)?;
-    for (name, script) in LEAKS {
+    for (name, script, error) in LEAKS {
         fs::write(laptop.directory().join(name), script)?;
         let started = Instant::now();
         laptop.done(&format!(
@@ -161,7 +164,7 @@ pub(crate) fn a_container_is_killed_before_the_daemon(laptop: &Laptop) -> Result
         ))?;
         eventually("the end of the task that takes all memory", || {
             laptop.done(&format!(
-                "swarmlet service ps --no-trunc {name} | grep 'Failed.*out of memory'"
+                "swarmlet service ps --no-trunc {name} | grep 'Failed.*{error}'"
             ))
         })?;
         eprintln!("{name} was reported after {:.0?}", started.elapsed());
