@@ -245,7 +245,7 @@ impl DockerRuntime {
         if !self.is_local() || checked.contains(&id) {
             return Ok(None);
         }
-        if let Some(link) = empty_link(&image) {
+        if let Some(link) = empty_link(image) {
             return Ok(Some(format!("{} is empty", link.display())));
         }
         self.sync_engine().await?;
