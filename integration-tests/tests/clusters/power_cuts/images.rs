@@ -79,6 +79,8 @@ fn earlier_versions_do_not_keep_a_damaged_layer() -> Result<()> {
     let (cluster, worker) = (&site.cluster, &site.cluster.hosts[1]);
     site.deploy("two")?;
     site.deploy("three")?;
+    // A user's image would keep the base layer, and the node never removes one.
+    script(worker, "docker image rm busybox")?;
     if !Engine::wants_containerd_store() {
         let layers = "{{.GraphDriver.Data.UpperDir}}:{{.GraphDriver.Data.LowerDir}}";
         script(
