@@ -36,8 +36,9 @@ pub fn run(layout: Layout, settings: Settings, mode: Mode, socket: &Path) -> Res
     pid_file::write(&layout.daemon_pid(), std::process::id());
     files::raise_limit();
     core_dump::prevent();
+    // It fails for every daemon without root, whose error about its settings must stay the only line.
     if let Err(error) = swarmlet_agent::oom::lock_code() {
-        tracing::info!(%error, "cannot lock the daemon's code in memory");
+        tracing::debug!(%error, "cannot lock the daemon's code in memory");
     }
     swarmlet_proto::beat::start();
     let runtime = tokio::runtime::Builder::new_multi_thread()
