@@ -193,7 +193,7 @@ mod tests {
             };
             let candidates: Vec<_> = containers.iter().map(candidate).collect();
             let victim = choose_victim(&sample(0, 5, None), &candidates, other_mib << 20);
-            assert_eq!(victim, expected, "{containers:?} beside {other_mib} MiB");
+            assert_eq!(victim, expected, "{containers:?}, others: {other_mib} MiB");
         }
     }
 }
