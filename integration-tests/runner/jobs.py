@@ -138,8 +138,10 @@ def missed_limits(output: str) -> str:
 
 
 def reason_of_failure(output: str) -> str:
-    found = re.search(r" panicked at .*\n(.*)|^Error: (.*)", output, re.MULTILINE)
-    return (found[1] or found[2] or "")[:300] if found else "see its output"
+    """Tests also print the errors that they expect. The cause is the first panic, or else the last error."""
+    panics: list[str] = re.findall(r" panicked at .*\n(.*)", output)
+    errors: list[str] = re.findall(r"^Error: (.*)", output, re.MULTILINE)
+    return [*panics, *reversed(errors), "see its output"][0][:300]
 
 
 def judge(has_passed: bool, seconds: float, output: str) -> Outcome:

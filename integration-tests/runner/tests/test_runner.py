@@ -156,6 +156,12 @@ class Decisions(unittest.TestCase):
         self.assertEqual(len({key(), key(SWARMLET_BIN="1"), key(SWARMLET_BIN="2"), key(SEED="2")}), 4)
         self.assertEqual(key(TERM="xterm"), key())
 
+    def test_an_expected_error_is_not_the_reason_of_a_failure(self):
+        expected, panic = "Error: as expected\n", "thread 'a' panicked at a.rs:1:1:\n"
+        self.assertEqual(jobs.reason_of_failure(f"{expected}{panic}lost\n{panic}poisoned\n"), "lost")
+        self.assertEqual(jobs.reason_of_failure(f"{expected}Error: timed out\n"), "timed out")
+        self.assertEqual(jobs.reason_of_failure(""), "see its output")
+
     def test_loads_share_the_machine(self):
         for waiting, running, expected in [
             ("normal", "normal normal waiting background", 0),
