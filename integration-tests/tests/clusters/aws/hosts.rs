@@ -1,20 +1,50 @@
 //! The group follows `service scale`.
 
+use std::fs::File;
+use std::os::unix::fs::FileExt;
+use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
+use anyhow::Result;
 use swarmlet_integration_tests::measured::noted;
-use swarmlet_integration_tests::{alone, wait_until};
+use swarmlet_integration_tests::{Hosts, busy, wait_until};
 
 use super::balancer::Balancer;
 use super::fleet::{Fleet, check_failed};
-use crate::cluster::LATER;
+use crate::cluster::{LATER, script};
+
+/// Makes the hosts report a tenth of their processors and half a GiB as used, until the result is dropped. They would
+/// measure the whole machine otherwise, and a busy group does not shrink.
+fn simulate_low_load(hosts: &Hosts) -> Result<Arc<File>> {
+    let path = hosts.directory().join("stat");
+    let stat = Arc::new(File::create(&path)?);
+    let open_stat = Arc::downgrade(&stat);
+    thread::spawn(move || {
+        let mut ticks = 0_u64;
+        while let Some(stat) = open_stat.upgrade() {
+            ticks += 1;
+            let line = format!("cpu  {ticks} 0 0 {} 0 0 0 0 0 0\n", 9 * ticks);
+            stat.write_all_at(line.as_bytes(), 0).unwrap();
+            thread::sleep(Duration::from_millis(100));
+        }
+    });
+    let mounts = format!(
+        "awk '/^MemTotal:/ {{ total = $2 }} /^MemAvailable:/ {{ $2 = total - 524288 }} 1' /proc/meminfo >meminfo
+         mount --bind meminfo /proc/meminfo; mount --bind '{}' /proc/stat",
+        path.display()
+    );
+    for host in hosts {
+        script(host, &mounts)?;
+    }
+    Ok(stat)
+}
 
 #[test]
 fn three_hosts_become_five_and_three_again_without_a_failed_request() {
-    // Hosts measure the load of the whole machine.
-    alone();
+    busy();
     let fleet = Fleet::new(5);
+    let _low_load = simulate_low_load(&fleet.cluster.hosts).unwrap();
     fleet.aws.account().capacity = [3, 3, 5];
     fleet.aws.account().deregistration_delay = Duration::from_secs(3);
     fleet.start(&[(0, 'a'), (1, 'b'), (2, 'c')]);
