@@ -312,4 +312,17 @@ mod tests {
         ));
         assert!(!lacks_chain("network 1f does not exist"));
     }
+
+    #[test]
+    fn a_start_that_lacks_a_chain_names_the_remedy_and_is_tried_again() {
+        let no_chain = "iptables failed: Chain 'DOCKER' does not exist";
+        let port_in_use = "address already in use";
+        for (reason, expected) in [(no_chain, CANNOT_CONNECT), (port_in_use, port_in_use)] {
+            let error = explain(RuntimeError::Refused(reason.to_owned()));
+            assert!(
+                matches!(&error, RuntimeError::Refused(text) if text == expected),
+                "{error:?}"
+            );
+        }
+    }
 }
