@@ -1,5 +1,6 @@
 //! Hosts lose power, and with it everything that they have not synced: see `src/disk.rs`.
 
+mod classic_store;
 mod images;
 mod random;
 mod site;

@@ -28,8 +28,8 @@ use std::time::Duration;
 
 use bollard::models::{ContainerSummaryStateEnum, ImageInspect};
 use bollard::query_parameters::{
-    ListContainersOptionsBuilder, PruneImagesOptionsBuilder, RemoveContainerOptionsBuilder,
-    RemoveImageOptionsBuilder,
+    ListContainersOptionsBuilder, ListImagesOptions, PruneImagesOptionsBuilder,
+    RemoveContainerOptionsBuilder, RemoveImageOptionsBuilder,
 };
 use serde::{Deserialize, Serialize};
 use swarmlet_core::model::{ContainerSpec, Timestamp};
@@ -51,6 +51,9 @@ const ORPHANS_MATTER: Duration = Duration::from_secs(7 * 24 * 3600);
 
 /// By then the engine has ended a fetch that was cancelled.
 const CANCELLED_ENDS: Duration = Duration::from_secs(120);
+
+/// An error stays readable with this many images. The next attempt lists the others.
+const MAX_LISTED: usize = 20;
 
 /// No image has this label, so a prune with it removes none.
 const UNUSED_LABEL: &str = "swarmlet.matches-no-image";
@@ -87,6 +90,13 @@ pub(super) struct Durability {
     refetching: Arc<Mutex<()>>,
     /// Held while the marks of an earlier run are resolved.
     resolving: Arc<Mutex<()>>,
+}
+
+impl Durability {
+    /// Has each image checked again. While the engine is stopped, its disk may be repaired or replaced.
+    pub(super) async fn forget(&self) {
+        self.checked.lock().await.clear();
+    }
 }
 
 /// Removes the mark of a fetch that does not come to its end. The next reboot would otherwise count as a power cut.
@@ -268,15 +278,11 @@ impl DockerRuntime {
         let mut names = match &container.stored_image {
             Some(content) => load::names(image, content)?.into(),
             None if is_recorded || image.contains('@') => vec![image.clone()],
-            None => return Err(stays_damaged(image, reason)),
+            None => return Err(self.stays_damaged(image, reason).await),
         };
         // Other versions keep the layers that they share with it.
         for id in record.into_keys() {
-            let is_damaged = match self.find_image(&id).await {
-                Ok(found) => self.is_local() && found.as_ref().and_then(empty_link).is_some(),
-                Err(error) => is_damage(&error),
-            };
-            if is_damaged {
+            if self.is_damaged(&id).await {
                 names.push(id);
             }
         }
@@ -288,6 +294,41 @@ impl DockerRuntime {
             }
         }
         Ok(())
+    }
+
+    /// The error for an image that may be the only copy, or whose layers a user's image or container keeps.
+    pub(super) async fn stays_damaged(&self, image: &str, reason: &str) -> RuntimeError {
+        // The advice is right without the list, too.
+        let damaged = self.list_damaged().await.unwrap_or_default();
+        let list = if damaged.is_empty() {
+            String::new()
+        } else {
+            format!(" ({})", damaged.join(" "))
+        };
+        RuntimeError::Rejected(format!(
+            "image {image} is damaged ({reason}): on that node, remove it and the images that share its layers{list}, and \
+             pull or build it again"
+        ))
+    }
+
+    /// The short identifiers of damaged images. Earlier builds have no name, and no command of Docker shows the damage.
+    async fn list_damaged(&self) -> Result<Vec<String>, RuntimeError> {
+        let client = self.client(CALL_DEADLINE)?;
+        let call = client.list_images(None::<ListImagesOptions>);
+        let mut damaged = Vec::new();
+        for image in self.call(CALL_DEADLINE, call).await?.value()? {
+            if damaged.len() < MAX_LISTED && self.is_damaged(&image.id).await {
+                damaged.push(format!("{:.12}", image.id.trim_start_matches("sha256:")));
+            }
+        }
+        Ok(damaged)
+    }
+
+    async fn is_damaged(&self, id: &str) -> bool {
+        match self.find_image(id).await {
+            Ok(found) => self.is_local() && found.as_ref().and_then(empty_link).is_some(),
+            Err(error) => is_damage(&error),
+        }
     }
 
     /// Removes this node's containers of an image, which keep its layers. Their volumes stay. Returns `false` without a
@@ -367,14 +408,6 @@ fn empty_link(image: &ImageInspect) -> Option<PathBuf> {
 /// Whether an image that the engine lists may not be on the disk yet. The caller then joins or repeats the fetch.
 pub(super) async fn is_being_fetched(scope: &Scope, name: &str) -> bool {
     change(scope, |_| {}).await.begun.contains_key(name)
-}
-
-/// The error for an image that may be the only copy, or whose layers a user's image or container keeps.
-pub(super) fn stays_damaged(image: &str, reason: &str) -> RuntimeError {
-    RuntimeError::Rejected(format!(
-        "image {image} is damaged ({reason}): on that node, remove it and the images that share its layers, and pull or \
-         build it again"
-    ))
 }
 
 /// Whether the engine has failed because it cannot read the layers of an image. It has no error code for that.

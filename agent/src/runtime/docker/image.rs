@@ -12,7 +12,7 @@ use bollard::query_parameters::CreateImageOptionsBuilder;
 use futures_util::StreamExt;
 use swarmlet_core::model::{ContainerSpec, ImageReference, Platform, RegistryAuth};
 
-use super::durability::{is_being_fetched, is_damage, stays_damaged};
+use super::durability::{is_being_fetched, is_damage};
 use super::login::Verdict;
 use super::recent::ImageFacts;
 use super::record::Brought;
@@ -40,10 +40,10 @@ impl DockerRuntime {
             return Ok(());
         };
         self.remove_damaged(scope, container, &reason).await?;
-        let damage = self.provide_image(scope, container).await?;
-        damage.map_or(Ok(()), |reason| {
-            Err(stays_damaged(&container.image, &reason))
-        })
+        match self.provide_image(scope, container).await? {
+            Some(reason) => Err(self.stays_damaged(&container.image, &reason).await),
+            None => Ok(()),
+        }
     }
 
     /// Returns why the image is damaged, if it is.

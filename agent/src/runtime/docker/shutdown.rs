@@ -167,6 +167,7 @@ impl DockerRuntime {
         }
         self.restarts.note_end(setting);
         self.firewall.forget().await;
+        self.durability.forget().await;
         Ok(())
     }
 
