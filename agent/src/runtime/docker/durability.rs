@@ -278,13 +278,17 @@ impl DockerRuntime {
         let mut names = match &container.stored_image {
             Some(content) => load::names(image, content)?.into(),
             None if is_recorded || image.contains('@') => vec![image.clone()],
-            None => return Err(self.stays_damaged(image, reason).await),
+            None => return Err(only_copy_is_damaged(image, reason)),
         };
         // Other versions keep the layers that they share with it.
         for id in record.into_keys() {
             if self.is_damaged(&id).await {
                 names.push(id);
             }
+        }
+        // Only a user removes the other images. Ended tasks would keep their layers even after that.
+        for id in self.list_damaged().await.unwrap_or_default() {
+            self.remove_ended_tasks_of(scope, &id).await?;
         }
         for name in names {
             if self.remove_ended_tasks_of(scope, &name).await? {
@@ -296,29 +300,30 @@ impl DockerRuntime {
         Ok(())
     }
 
-    /// The error for an image that may be the only copy, or whose layers a user's image or container keeps.
+    /// The error for an image whose layers a user's image or container keeps. It lists the damaged images, because earlier
+    /// builds have no name, and no command of Docker shows the damage.
     pub(super) async fn stays_damaged(&self, image: &str, reason: &str) -> RuntimeError {
         // The advice is right without the list, too.
         let damaged = self.list_damaged().await.unwrap_or_default();
-        let list = if damaged.is_empty() {
-            String::new()
-        } else {
-            format!(" ({})", damaged.join(" "))
-        };
+        let short = |id: &String| format!("{:.12}", id.trim_start_matches("sha256:"));
+        let mut list = Vec::from_iter(damaged.iter().take(MAX_LISTED).map(short)).join(" ");
+        if !list.is_empty() {
+            list = format!(" ({list})");
+        }
         RuntimeError::Rejected(format!(
-            "image {image} is damaged ({reason}): on that node, remove it and the images that share its layers{list}, and \
-             pull or build it again"
+            "image {image} is damaged ({reason}): on that node, remove the images that have its layers{list} and their \
+             containers; the node then gets the image again"
         ))
     }
 
-    /// The short identifiers of damaged images. Earlier builds have no name, and no command of Docker shows the damage.
-    async fn list_damaged(&self) -> Result<Vec<String>, RuntimeError> {
+    /// The identifiers of the engine's damaged images.
+    async fn list_damaged(&self) -> Result<BTreeSet<String>, RuntimeError> {
         let client = self.client(CALL_DEADLINE)?;
         let call = client.list_images(None::<ListImagesOptions>);
-        let mut damaged = Vec::new();
+        let mut damaged = BTreeSet::new();
         for image in self.call(CALL_DEADLINE, call).await?.value()? {
-            if damaged.len() < MAX_LISTED && self.is_damaged(&image.id).await {
-                damaged.push(format!("{:.12}", image.id.trim_start_matches("sha256:")));
+            if self.is_damaged(&image.id).await {
+                damaged.insert(image.id);
             }
         }
         Ok(damaged)
@@ -408,6 +413,13 @@ fn empty_link(image: &ImageInspect) -> Option<PathBuf> {
 /// Whether an image that the engine lists may not be on the disk yet. The caller then joins or repeats the fetch.
 pub(super) async fn is_being_fetched(scope: &Scope, name: &str) -> bool {
     change(scope, |_| {}).await.begun.contains_key(name)
+}
+
+fn only_copy_is_damaged(image: &str, reason: &str) -> RuntimeError {
+    RuntimeError::Rejected(format!(
+        "image {image} is damaged ({reason}): on that node, remove it and the images that share its layers, and pull or \
+         build it again"
+    ))
 }
 
 /// Whether the engine has failed because it cannot read the layers of an image. It has no error code for that.

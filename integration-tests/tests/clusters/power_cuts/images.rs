@@ -7,7 +7,7 @@ use super::site::{DEPLOY, Site};
 use crate::cluster::script;
 
 /// The first host builds, and the second one runs the task.
-pub(super) fn site(stop_grace_period: &str) -> Result<Site> {
+fn site(stop_grace_period: &str) -> Result<Site> {
     let site = Site::new(2, stop_grace_period)?;
     site.cluster.make_swarm(1)?;
     let pause = ["node", "update", "--availability=pause", "host1"];
