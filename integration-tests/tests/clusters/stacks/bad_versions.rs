@@ -4,7 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use swarmlet_integration_tests::{Load, LoadReport, alone, wait_until};
+use swarmlet_integration_tests::{Load, LoadReport, wait_until};
 
 use super::RATE;
 use super::application::Application;
@@ -26,7 +26,6 @@ const BAD: [(&str, &str, bool); 6] = [
 
 #[test]
 fn no_worker_or_job_runs_a_rejected_version_and_the_site_answers() -> Result<()> {
-    alone();
     let cluster = Cluster::with_programs()?;
     cluster.make_swarm(3)?;
     let files = Path::new(env!("CARGO_MANIFEST_DIR")).join("applications/billing");
