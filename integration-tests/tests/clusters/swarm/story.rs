@@ -95,6 +95,11 @@ pub(crate) fn turns_stay_exact(cluster: &Cluster) {
         let report = load.run(cluster.hosts.client()).unwrap();
         check_even(&report, &names, &format!("8 clients of {}", host.name()));
     }
+    // A service on a single host starts the kernel path there. The first start loses a few packets, and a connection
+    // that is retried takes another turn.
+    let place = format!("--constraint=node.hostname=={}", cluster.hosts[1].name());
+    cluster.create(&["--name=first", &place, "whoami"]).unwrap();
+    cluster.swarmlet(&["service", "rm", "first"]).unwrap();
     // Another service is created, and removed again, while eight clients are served.
     let load = Load {
         concurrency: 8,
@@ -114,7 +119,7 @@ pub(crate) fn turns_stay_exact(cluster: &Cluster) {
     };
     let before = begun(200);
     cluster
-        .create(&["--name", "other", "-p", "81:80", "whoami"])
+        .create(&["--name", "other", &place, "-p", "81:80", "whoami"])
         .unwrap();
     let between = begun(before + 200);
     cluster.swarmlet(&["service", "rm", "other"]).unwrap();
