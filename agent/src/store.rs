@@ -206,12 +206,8 @@ impl Store {
 
     /// Deletes all data, for a node that has left its cluster.
     pub(crate) fn wipe(&self) -> Result<(), StoreError> {
-        match fs::remove_dir_all(&self.dir) {
-            Err(source) if source.kind() != io::ErrorKind::NotFound => {
-                Err(StoreError::new(&self.dir, source))
-            }
-            _ => Ok(()),
-        }
+        swarmlet_removal::remove_tree(&self.dir)
+            .map_err(|source| StoreError::new(&self.dir, source))
     }
 
     fn read<T>(&self, name: &str, decode: impl FnOnce(&[u8]) -> Result<T, String>) -> Option<T> {

@@ -24,6 +24,10 @@ pub const DEFAULT_DATA_DIR: &str = "/var/lib/swarmlet";
 /// The files of a node, in the order in which they are set aside. After a crash in between, the rest counts as damaged.
 const NODE_FILES: [&str; 5] = ["raft", "manager", "certificates", "agent", "node.json"];
 
+/// The other files of a data directory. Earlier and half-written ones have a suffix.
+const PROCESS_FILES: &str =
+    "node.json daemon.lock daemon.pid daemon.log daemon.error supervisor.pid lb.sock lb.pid lb.log";
+
 /// Serializes changes of the node's record. A request to leave and a new voter can change it at the same time.
 static CHANGING: Mutex<()> = Mutex::new(());
 
@@ -331,9 +335,13 @@ impl Layout {
         let removed = self.removed();
         remove(&self.node(), |path| durable::publish(path, &removed))?;
         for directory in ["certificates", "raft", "agent"] {
-            remove(&self.root.join(directory), |path| fs::remove_dir_all(path))?;
+            remove(&self.root.join(directory), |path| {
+                swarmlet_removal::remove_tree(path)
+            })?;
         }
-        remove(&self.root.join("manager"), |path| fs::remove_dir_all(path))?;
+        remove(&self.root.join("manager"), |path| {
+            swarmlet_removal::remove_tree(path)
+        })?;
         let mut sockets = self.lb_sockets_aside();
         sockets.push(self.lb_socket());
         for socket in sockets {
@@ -355,6 +363,24 @@ impl Layout {
             }
         }
         remove(&removed, |path| fs::remove_file(path))
+    }
+
+    /// Removes all of swarmlet's files, and returns what is gone. The data directory may be a mount point or a link, or have
+    /// other files, and then stays.
+    ///
+    /// # Errors
+    /// The error of the system, with the path.
+    pub fn purge(&self) -> Result<Vec<PathBuf>> {
+        let mut removed = Vec::new();
+        let entries = fs::read_dir(&self.root);
+        for entry in entries.with_context(|| format!("cannot read {}", self.root.display()))? {
+            let entry = entry?;
+            if is_own_name(&entry.file_name().to_string_lossy()) {
+                remove(&entry.path(), |path| swarmlet_removal::remove_tree(path))?;
+                removed.push(entry.path());
+            }
+        }
+        Ok(fs::remove_dir(&self.root).map_or(removed, |()| vec![self.root.clone()]))
     }
 
     /// Files that a process was writing when it was killed.
@@ -382,7 +408,9 @@ impl Layout {
     /// # Errors
     /// The error of the system, with the path.
     pub(crate) fn forget_votes(&self) -> Result<()> {
-        remove(&self.root.join("raft"), |path| fs::remove_dir_all(path))
+        remove(&self.root.join("raft"), |path| {
+            swarmlet_removal::remove_tree(path)
+        })
     }
 
     /// Removes the files of a daemon that will not start again, and the directory if it is then
@@ -413,6 +441,15 @@ fn remove(path: &Path, how: impl FnOnce(&Path) -> io::Result<()>) -> Result<()> 
 
 fn private(path: &Path, options: &mut OpenOptions) -> io::Result<File> {
     options.mode(0o600).open(path)
+}
+
+fn is_own_name(name: &str) -> bool {
+    let is_set_aside = name
+        .strip_prefix("left-")
+        .is_some_and(|time| time.parse::<u64>().is_ok());
+    is_set_aside
+        || NODE_FILES.contains(&name)
+        || PROCESS_FILES.split(' ').any(|own| name.starts_with(own))
 }
 
 #[cfg(test)]
@@ -532,5 +569,25 @@ mod tests {
         assert!(!layout.is_locked());
         let error = layout.lock().unwrap_err().to_string();
         assert!(error.starts_with("cannot open"), "{error}");
+    }
+
+    #[test]
+    fn a_purge_leaves_the_files_of_others() {
+        let dir = tempfile::tempdir().unwrap();
+        let layout = Layout::new(dir.path().join("data"));
+        for name in [
+            "raft/log",
+            "left-1/agent/a",
+            "daemon.log.1",
+            "lb.sock",
+            "uploads/photo",
+        ] {
+            let path = layout.root().join(name);
+            fs::create_dir_all(path.parent().unwrap()).unwrap();
+            fs::write(path, "").unwrap();
+        }
+        assert_eq!(layout.purge().unwrap().len(), 4);
+        fs::rename(layout.root().join("uploads"), dir.path().join("uploads")).unwrap();
+        assert_eq!(layout.purge().unwrap(), [layout.root()]);
     }
 }

@@ -87,8 +87,8 @@ async fn unpack(directory: &Path, link: &mut Link) -> io::Result<Unpacked> {
     static CLEANED: Once = Once::new();
     let parent = directory.join("builds");
     let read = link.input.read_with(move |body| {
-        // Usually, there is no such directory.
-        CLEANED.call_once(|| drop(std::fs::remove_dir_all(&parent)));
+        // The next process tries again.
+        CLEANED.call_once(|| drop(swarmlet_removal::remove_tree(&parent)));
         let unpacked = Unpacked::new(&mut *body, &parent)?;
         io::copy(body, &mut io::sink()).map(|_| unpacked)
     });

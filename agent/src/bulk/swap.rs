@@ -91,7 +91,7 @@ impl Staging {
                 rename(&directory, &trash.join(name))?;
             }
         }
-        fs::remove_dir_all(trash)
+        swarmlet_removal::remove_tree(trash)
     }
 }
 

@@ -63,8 +63,8 @@ impl Shelf {
 
     /// Removes the files of all other tasks. With the last task, the directory goes, which ends the server for loopback.
     pub(super) fn keep(&self, tasks: &BTreeSet<TaskId>) -> io::Result<()> {
-        if tasks.is_empty() && self.0.exists() {
-            return fs::remove_dir_all(&self.0);
+        if tasks.is_empty() {
+            return swarmlet_removal::remove_tree(&self.0);
         }
         let mut others = self
             .names()

@@ -153,13 +153,11 @@ fn transfer(from: &Path, parent: &File, name: &str) -> io::Result<()> {
 }
 
 fn clear_incoming(parent: &File) -> io::Result<()> {
-    match fs::remove_dir_all(inside(parent).join(INCOMING)) {
-        Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
-        removed => removed,
-    }
+    swarmlet_removal::remove_tree(inside(parent).join(INCOMING))
 }
 
-fn copy(from: &Path, to: &Path) -> io::Result<()> {
+/// Copies the content and the rights of a directory that no process changes.
+pub(crate) fn copy(from: &Path, to: &Path) -> io::Result<()> {
     let (reader, writer) = io::pipe()?;
     std::thread::scope(|threads| {
         let packing = threads.spawn(|| tree::pack(from, Source::Stopped, None, writer));

@@ -236,9 +236,7 @@ pub(crate) fn remove_of_node(node: &NodeId) {
 }
 
 fn remove_directory(directory: &Path) {
-    if let Err(error) = fs::remove_dir_all(directory)
-        && error.kind() != io::ErrorKind::NotFound
-    {
+    if let Err(error) = swarmlet_removal::remove_tree(directory) {
         let directory = directory.display();
         tracing::warn!(%directory, %error, "cannot remove the secrets and configs of a task from memory");
     }

@@ -137,10 +137,7 @@ pub(crate) fn spawn_server(command: &str, directory: &Path, listener: OwnedFd) -
 /// # Errors
 /// Its directory cannot be removed.
 pub fn stop(scope: &Scope) -> io::Result<()> {
-    match fs::remove_dir_all(directory(scope)) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        other => other,
-    }
+    swarmlet_removal::remove_tree(directory(scope))
 }
 
 fn directory(scope: &Scope) -> PathBuf {

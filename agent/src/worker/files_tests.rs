@@ -130,7 +130,7 @@ async fn a_host_that_reboots_without_managers_has_its_secrets() {
     setup.end().await;
     let id = TaskId::from_random(1);
     runtime.change(&id, ContainerState::Interrupted { code: 143 });
-    std::fs::remove_dir_all(dir.path().join("tasks/files")).unwrap();
+    swarmlet_removal::remove_tree(dir.path().join("tasks/files")).unwrap();
 
     let mut setup = start(&runtime, dir.path());
     setup.leave_alone();

@@ -210,7 +210,7 @@ pub(crate) fn destroy(cluster: &Cluster, node: usize) {
         }
         left.is_empty().then_some(()).ok_or(format!("{left:?}"))
     });
-    fs::remove_dir_all(cluster.data(node)).unwrap();
+    swarmlet_removal::remove_tree(cluster.data(node)).unwrap();
 }
 
 #[test]

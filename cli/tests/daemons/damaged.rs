@@ -18,7 +18,7 @@ fn leave_stops_an_earlier_node_and_spares_its_neighbour() {
         let balancer = format!("balancer (pid {})", cluster.pid(1, "lb.pid"));
         cluster.kill_daemon(1);
         let tasks = children_of(&cluster.processes(1));
-        fs::remove_dir_all(cluster.data(1)).unwrap();
+        swarmlet_removal::remove_tree(cluster.data(1)).unwrap();
         let refusal = cluster.fails(1, 1, &["init"]);
         assert!(
             refusal.contains(&balancer) && refusal.contains("task (pid"),
@@ -106,7 +106,7 @@ fn a_manager_whose_writes_the_leader_has_lost_raises_an_alarm() {
         cluster.prints("node inspect host1", "precious");
         cluster.kill_daemon(0);
         drop(second);
-        fs::remove_dir_all(&raft).unwrap();
+        swarmlet_removal::remove_tree(&raft).unwrap();
         fs::rename(copy, raft).unwrap();
         let others = [1, 2].map(|node| cluster.start_daemon(node));
         prints(

@@ -17,7 +17,7 @@ fn tar(cluster: &Cluster, action: &str) {
 
 /// Replaces the directory of the stopped manager, and starts it.
 fn restore(cluster: &Cluster) -> Daemon {
-    std::fs::remove_dir_all(cluster.data(0)).unwrap();
+    swarmlet_removal::remove_tree(cluster.data(0)).unwrap();
     tar(cluster, "-xf");
     start(cluster)
 }

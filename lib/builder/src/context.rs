@@ -105,7 +105,8 @@ impl Drop for Unpacked {
     fn drop(&mut self) {
         let path = std::mem::take(&mut self.0);
         // The owner of the parent directory removes what remains.
-        let _remains = std::thread::Builder::new().spawn(move || fs::remove_dir_all(path));
+        let _remains =
+            std::thread::Builder::new().spawn(move || swarmlet_removal::remove_tree(path));
     }
 }
 

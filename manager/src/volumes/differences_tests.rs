@@ -249,7 +249,7 @@ async fn play(days: &[(String, Event)], keep: u32, pause: Duration) {
         match (event, sets.last().and_then(|set| set.bases().next())) {
             (Event::NewKey, _) => schedule.key = Key::generate().succeeding(&schedule.key),
             (Event::LostBase, Some((_, base))) => {
-                fs::remove_dir_all(
+                swarmlet_removal::remove_tree(
                     set_location(&schedule.prefix(), &schedule.cluster, base).name(),
                 )
                 .unwrap();

@@ -48,7 +48,7 @@ impl Pins {
         for entry in fs::read_dir(&self.all)? {
             let path = entry?.path();
             if path != self.own() {
-                fs::remove_dir_all(path)?;
+                swarmlet_removal::remove_tree(path)?;
             }
         }
         Ok(())
@@ -56,7 +56,7 @@ impl Pins {
 
     /// Takes back a failed first start.
     pub(crate) fn remove_own(&self) -> io::Result<()> {
-        fs::remove_dir_all(self.own())?;
+        swarmlet_removal::remove_tree(self.own())?;
         match fs::remove_dir(&self.all) {
             Err(error) if error.kind() == io::ErrorKind::DirectoryNotEmpty => Ok(()),
             result => result,
@@ -64,10 +64,7 @@ impl Pins {
     }
 
     pub(crate) fn remove_all(&self) -> io::Result<()> {
-        match fs::remove_dir_all(&self.all) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-            result => result,
-        }
+        swarmlet_removal::remove_tree(&self.all)
     }
 }
 

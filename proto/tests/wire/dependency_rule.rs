@@ -8,9 +8,10 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// A crate's folder and the crates of the workspace that it may depend on.
-const ALLOWED: [(&str, &[&str]); 23] = [
+const ALLOWED: [(&str, &[&str]); 24] = [
     ("lib/test-support", &[]),
     ("lib/primitives", &[]),
+    ("lib/removal", &[]),
     ("core", &[]),
     ("proto", &["core"]),
     ("proto/codegen", &["core"]),
@@ -74,7 +75,7 @@ const ALLOWED: [(&str, &[&str]); 23] = [
 ];
 
 /// Every crate may depend on these.
-const FOR_ALL: [&str; 2] = ["primitives", "test-support"];
+const FOR_ALL: [&str; 3] = ["primitives", "removal", "test-support"];
 
 /// Tests and benchmarks of the whole stand above all crates, and nothing depends on them.
 const TOP: [&str; 2] = ["integration-tests", "integration-tests/bench"];

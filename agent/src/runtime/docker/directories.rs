@@ -157,10 +157,7 @@ fn add(directory: &Path, digest: &Digest, blob: LocalBlob) -> io::Result<()> {
 }
 
 fn remove_incomplete(directory: &Path) -> io::Result<()> {
-    match fs::remove_dir_all(directory.join(INCOMPLETE)) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-        _ => Ok(()),
-    }
+    swarmlet_removal::remove_tree(directory.join(INCOMPLETE))
 }
 
 /// The container's other mounts below `target`. Each has the way to it, and a path of the host that is of the same kind,
@@ -256,7 +253,7 @@ mod tests {
         assert_eq!(fs::read_dir(&top).unwrap().count(), 4);
         assert!(!top.with_file_name("other").exists());
 
-        fs::remove_dir_all(node.path().join("blobs")).unwrap();
+        swarmlet_removal::remove_tree(node.path().join("blobs")).unwrap();
         directories.provide(&scope, &container).await.unwrap();
         assert!(directories.list(&scope).await.is_empty());
         directories.remove(&scope, &stored.hex()).await.unwrap();

@@ -5,7 +5,6 @@
 
 use std::collections::{BTreeSet, HashMap};
 use std::fs;
-use std::io;
 use std::net::IpAddr;
 use std::path::PathBuf;
 
@@ -324,9 +323,7 @@ fn configuration(resolver: &str, dns: &DnsConfig, host: &str) -> String {
 /// Removes the file of [`write_resolver`].
 pub(super) fn remove_resolver(scope: &Scope, task: &TaskId) {
     let directory = directory(scope, task);
-    if let Err(error) = fs::remove_dir_all(&directory)
-        && error.kind() != io::ErrorKind::NotFound
-    {
+    if let Err(error) = swarmlet_removal::remove_tree(&directory) {
         let directory = directory.display();
         tracing::warn!(%directory, %error, "cannot remove the directory of a task");
     }

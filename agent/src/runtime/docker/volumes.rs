@@ -318,7 +318,7 @@ mod tests {
         assert_eq!(identity(), first);
         // Birth times advance with the kernel's tick.
         std::thread::sleep(Duration::from_millis(20));
-        fs::remove_dir_all(&volume).unwrap();
+        swarmlet_removal::remove_tree(&volume).unwrap();
         fs::create_dir_all(&data).unwrap();
         assert_ne!(identity(), first);
     }

@@ -327,7 +327,7 @@ mod tests {
         .unwrap();
         fs::remove_file(&first).unwrap();
         assert_eq!(read_all(&mut place, &task), [3, 4, 5]);
-        fs::remove_dir_all(dir.path()).unwrap();
+        swarmlet_removal::remove_tree(dir.path()).unwrap();
         assert!(read_all(&mut place, &task).is_empty());
     }
 

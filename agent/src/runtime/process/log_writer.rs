@@ -218,7 +218,7 @@ mod tests {
         };
         let mut log = LogWriter::open(&gone, limits).unwrap();
         log.line(LogStream::Stdout, b"kept", true);
-        fs::remove_dir_all(&gone).unwrap();
+        swarmlet_removal::remove_tree(&gone).unwrap();
         // Each line needs a new file, which cannot be created.
         log.line(LogStream::Stdout, b"lost", true);
         log.line(LogStream::Stdout, b"lost", true);

@@ -327,12 +327,8 @@ impl Runtime for ProcessRuntime {
                 // The shim has already done this, unless it was killed.
                 cgroup::remove(&spec.groups);
             }
-            match fs::remove_dir_all(dir.path()) {
-                Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                    Err(failed("remove", dir.path(), &error))
-                }
-                _ => Ok(()),
-            }
+            swarmlet_removal::remove_tree(dir.path())
+                .map_err(|error| failed("remove", dir.path(), &error))
         }
         .boxed()
     }

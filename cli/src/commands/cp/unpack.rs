@@ -118,7 +118,7 @@ impl Stage {
 
 impl Drop for Stage {
     fn drop(&mut self) {
-        if let Err(error) = fs::remove_dir_all(&self.path) {
+        if let Err(error) = swarmlet_removal::remove_tree(&self.path) {
             eprintln!("WARNING: cannot remove {}: {error}", self.path.display());
         }
     }

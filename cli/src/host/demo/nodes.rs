@@ -193,7 +193,7 @@ impl Nodes {
             // It may have ended by now.
             let _ = kill_process(pid, Signal::KILL);
         }
-        fs::remove_dir_all(&self.dir)
+        swarmlet_removal::remove_tree(&self.dir)
             .with_context(|| format!("cannot remove {}", self.dir.display()))
     }
 }

@@ -196,7 +196,9 @@ impl Files {
             // Other files in the directory are not swarmlet's, so it is removed only if empty.
             let _ = fs::remove_dir(directory);
         }
-        removed.extend(remove(data_dir, |path| fs::remove_dir_all(path))?);
+        if data_dir.exists() {
+            removed.extend(swarmlet_daemon::Layout::new(data_dir.to_owned()).purge()?);
+        }
         Ok(removed)
     }
 

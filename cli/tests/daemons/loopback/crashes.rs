@@ -201,7 +201,7 @@ fn a_daemon_killed_while_it_removes_the_files_goes_on_with_it() {
     let file = |name| cluster.data(1).join(name);
     // The daemon has renamed the record and removed one directory.
     std::fs::rename(file("node.json"), file("node.json.removed")).unwrap();
-    std::fs::remove_dir_all(file("certificates")).unwrap();
+    swarmlet_removal::remove_tree(file("certificates")).unwrap();
     cluster.kill(cluster.pid(1, "daemon.pid"));
     wait_until("no file is left", || {
         match std::fs::read_dir(cluster.data(1)) {

@@ -1,10 +1,12 @@
 //! Finds, creates and removes names below the directory of an unpacking, without ever following a link.
 
+use std::ffi::OsStr;
+use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
-use rustix::fs::{self, AtFlags, Dir, Mode, OFlags};
+use rustix::fs::{self, Mode, OFlags};
 use rustix::io::Errno;
 
 use super::attributes::Handle;
@@ -145,34 +147,14 @@ pub(super) fn replace<T>(
     parent: BorrowedFd<'_>,
     name: &[u8],
     create: impl Fn() -> Result<T, Errno>,
-) -> Result<T, Errno> {
+) -> io::Result<T> {
     match create() {
-        Err(Errno::EXIST) => remove(parent, name).and_then(|()| create()),
-        created => created,
+        Err(Errno::EXIST) => remove(parent, name).and_then(|()| Ok(create()?)),
+        created => Ok(created?),
     }
 }
 
 /// Removes a name with all that is below it. A missing name is no error.
-pub(super) fn remove(parent: BorrowedFd<'_>, name: &[u8]) -> Result<(), Errno> {
-    remove_within(parent, name, MAX_DEPTH)
-}
-
-fn remove_within(parent: BorrowedFd<'_>, name: &[u8], levels: usize) -> Result<(), Errno> {
-    match fs::unlinkat(parent, name, AtFlags::empty()) {
-        Ok(()) | Err(Errno::NOENT) => return Ok(()),
-        Err(Errno::ISDIR) => {}
-        Err(error) => return Err(error),
-    }
-    let levels = levels.checked_sub(1).ok_or(Errno::NAMETOOLONG)?;
-    let directory = open_directory(parent, name)?;
-    // A daemon without root cannot empty a read-only directory.
-    fs::fchmod(&directory, Mode::RWXU)?;
-    let children = Dir::read_from(&directory)?.collect::<Result<Vec<_>, _>>()?;
-    for child in children {
-        match child.file_name().to_bytes() {
-            b"." | b".." => {}
-            name => remove_within(directory.as_fd(), name, levels)?,
-        }
-    }
-    fs::unlinkat(parent, name, AtFlags::REMOVEDIR)
+pub(super) fn remove(parent: BorrowedFd<'_>, name: &[u8]) -> io::Result<()> {
+    swarmlet_removal::remove_tree_at(parent, Path::new(OsStr::from_bytes(name)))
 }

@@ -107,7 +107,7 @@ pub(super) fn create(
     entry: &Entry,
     path: &[u8],
 ) -> Result<Option<File>, Error> {
-    let (not_created, properties) = (failed::<Errno>("create", path), &entry.properties);
+    let (not_created, properties) = (failed::<io::Error>("create", path), &entry.properties);
     match &entry.kind {
         Kind::File { size, extents } => {
             let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
@@ -129,14 +129,14 @@ pub(super) fn create(
             Handle::Special(node.map_err(not_created)?.as_fd()).set(properties, path)?;
         }
         Kind::Directory | Kind::HardLink(_) | Kind::Deleted => {
-            return Err(not_created(Errno::INVAL));
+            return Err(not_created(Errno::INVAL.into()));
         }
     }
     Ok(None)
 }
 
 /// Leaves a writable directory without attributes. An existing one keeps its files.
-fn prepare_directory(parent: BorrowedFd<'_>, name: &[u8]) -> Result<(), Errno> {
+fn prepare_directory(parent: BorrowedFd<'_>, name: &[u8]) -> io::Result<()> {
     let name = if name.is_empty() { b"." } else { name };
     let directory = match open_directory(parent, name) {
         Err(Errno::NOENT | Errno::NOTDIR | Errno::LOOP) => {
@@ -146,7 +146,7 @@ fn prepare_directory(parent: BorrowedFd<'_>, name: &[u8]) -> Result<(), Errno> {
         directory => directory?,
     };
     fs::fchmod(&directory, Mode::RWXU)?;
-    attributes::clear(directory.as_fd())
+    Ok(attributes::clear(directory.as_fd())?)
 }
 
 /// Returns a descriptor with `O_PATH`, which neither follows a link nor opens a device.
@@ -154,10 +154,10 @@ fn create_unopened(
     parent: BorrowedFd<'_>,
     name: &[u8],
     create: impl Fn() -> Result<(), Errno>,
-) -> Result<OwnedFd, Errno> {
+) -> io::Result<OwnedFd> {
     replace(parent, name, create)?;
     let flags = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-    fs::openat(parent, name, flags, Mode::empty())
+    Ok(fs::openat(parent, name, flags, Mode::empty())?)
 }
 
 fn write_data(

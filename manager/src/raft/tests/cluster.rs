@@ -106,7 +106,7 @@ impl Cluster {
     pub(in crate::raft) async fn start_copy(&self, id: u64) -> Result<Raft, RaftError> {
         let dir = self.dir.path().join("copy");
         if dir.exists() {
-            std::fs::remove_dir_all(&dir).unwrap();
+            swarmlet_removal::remove_tree(&dir).unwrap();
         }
         std::fs::create_dir(&dir).unwrap();
         for file in std::fs::read_dir(self.dir_of(id)).unwrap() {

@@ -264,7 +264,7 @@ impl Run {
                 if self.cluster.nodes.contains_key(&id) {
                     self.cluster.kill(id).await;
                 }
-                std::fs::remove_dir_all(self.cluster.dir_of(id)).unwrap();
+                swarmlet_removal::remove_tree(self.cluster.dir_of(id)).unwrap();
             }
             return false;
         }

@@ -162,7 +162,7 @@ fn change(top: &Path, (action, path, other): &Change) {
             .write(true)
             .open(path)
             .and_then(|file| file.set_len(100_000)),
-        5 => fs::remove_file(&path).or_else(|_| fs::remove_dir_all(&path)),
+        5 => fs::remove_file(&path).or_else(|_| swarmlet_removal::remove_tree(&path)),
         6 => fs::rename(path, other),
         7 | 8 => fs::hard_link(path, other),
         _ => symlink("missing/target", path),

@@ -127,7 +127,7 @@ fn the_deepest_tree_is_copied_and_a_deeper_one_refused() {
             .to_string()
             .ends_with("it is more than 512 directories deep")
     );
-    fs::remove_dir_all(top.path().join("d")).unwrap();
+    swarmlet_removal::remove_tree(top.path().join("d")).unwrap();
     copy(top.path(), Source::Stopped, Some(&first.listing), to.path());
     assert_same(top.path(), to.path());
 }

@@ -89,7 +89,7 @@ fn no_entry_reaches_outside() {
             other => panic!("archive {index}: {other:?}"),
         }
         assert_eq!(describe(&outside), before, "archive {index}");
-        fs::remove_dir_all(&inside).unwrap();
+        swarmlet_removal::remove_tree(&inside).unwrap();
     }
 }
 
