@@ -51,6 +51,8 @@ impl Handle<'_> {
         let (uid, gid) = (Uid::from_raw(properties.uid), Gid::from_raw(properties.gid));
         fs::chownat(fd, c"", Some(uid), Some(gid), AtFlags::EMPTY_PATH)
             .map_err(failed("set the owner of", path))?;
+        self.remove_acls()
+            .map_err(failed("remove the inherited ACL of", path))?;
         for (name, value) in properties
             .attributes
             .iter()
@@ -83,6 +85,22 @@ impl Handle<'_> {
             _ => fs::utimensat(CWD, in_proc(fd), &times, AtFlags::empty()),
         }
         .map_err(failed("set the time of", path))
+    }
+
+    /// A new file inherits the default ACL of its directory, and `chmod` would put that into effect.
+    fn remove_acls(self) -> Result<(), Errno> {
+        for name in ["system.posix_acl_access", "system.posix_acl_default"] {
+            let removed = match self {
+                Self::Open(fd) => fs::fremovexattr(fd, name),
+                Self::Special(fd) => fs::removexattr(in_proc(fd), name),
+                Self::Symlink(_) => Ok(()),
+            };
+            // Systems differ in their error for an ACL that is missing, or that a file cannot have.
+            if removed.is_err() && self.names()?.iter().any(|found| found == name.as_bytes()) {
+                return removed;
+            }
+        }
+        Ok(())
     }
 
     fn names(self) -> Result<Vec<Vec<u8>>, Errno> {

@@ -1,7 +1,8 @@
 //! Writes a [`Selection`] into a directory that containers use.
 //!
 //! - No name disappears, and existing directories keep their owners and modes.
-//! - A file gets its name only when it is complete, so readers see the old or the new content.
+//! - A file gets its name only when it is complete, so readers see the old or the new content. A directory gets its name
+//!   only with its stored rights. Neither inherits an ACL.
 //! - No link is followed, even if a container creates one meanwhile.
 //! - Conflicts are found before the first change. After an interruption, a repetition completes the work.
 
@@ -13,6 +14,7 @@ use std::path::Path;
 use ring::digest::{SHA256, digest};
 use rustix::fs::{self, AtFlags, FileType, Mode, OFlags, RenameFlags};
 use rustix::io::Errno;
+use rustix::process::geteuid;
 
 use super::attributes::Handle;
 use super::entry::{Entry, Kind, Properties, stored};
@@ -112,13 +114,7 @@ impl Selection {
             .transpose();
         let source = source.map_err(|error| unreachable_parent(first, error))?;
         let (parent, name) = (target.parent(path)?, path.split().1);
-        // A repetition has the same name, and so removes what a crash has left.
-        let hash = String::from_iter(
-            digest(&SHA256, name).as_ref()[..8]
-                .iter()
-                .map(|byte| format!("{byte:02x}")),
-        );
-        let temporary = format!(".swarmlet-restore-{hash}").into_bytes();
+        let temporary = temporary_name(name);
         // The name usually does not exist.
         let discard = || fs::unlinkat(parent, &temporary, AtFlags::empty()).unwrap_or_default();
         discard();
@@ -163,27 +159,41 @@ fn rename(parent: BorrowedFd<'_>, from: &[u8], to: &[u8], existing: Existing) ->
     fs::renameat(parent, from, parent, to)
 }
 
-/// Returns whether the directory is new. It gets its owner at once, because a repetition would not change it.
+/// A repetition has the same name, and so removes what a crash has left.
+fn temporary_name(name: &[u8]) -> Vec<u8> {
+    let hash = digest(&SHA256, name);
+    let hash = String::from_iter(hash.as_ref()[..8].iter().map(|byte| format!("{byte:02x}")));
+    format!(".swarmlet-restore-{hash}").into_bytes()
+}
+
+/// Returns whether the directory is new. It gets its rights at once, because a repetition would not change them.
 fn make_directory(
     parent: BorrowedFd<'_>,
     path: &Inside,
     properties: &Properties,
 ) -> Result<bool, Error> {
-    let name = path.split().1;
-    let directory = match fs::mkdirat(parent, name, Mode::RWXU) {
-        Err(Errno::EXIST) => return Ok(false),
-        made => made
-            .and_then(|()| open_directory(parent, name))
-            .map_err(failed("create", path.bytes()))?,
+    let (name, not_created) = (path.split().1, failed::<Errno>("create", path.bytes()));
+    if fs::statat(parent, name, AtFlags::SYMLINK_NOFOLLOW).is_ok() {
+        return Ok(false);
+    }
+    let temporary = temporary_name(name);
+    // The name usually does not exist.
+    let discard = || fs::unlinkat(parent, &temporary, AtFlags::REMOVEDIR).unwrap_or_default();
+    discard();
+    fs::mkdirat(parent, &temporary, Mode::RWXU).map_err(&not_created)?;
+    let directory = open_directory(parent, &temporary).map_err(&not_created)?;
+    // Only root can fill a read-only directory.
+    let writable = if geteuid().is_root() { 0 } else { 0o700 };
+    let rights = Properties {
+        mode: properties.mode | writable,
+        ..properties.clone()
     };
-    let writable = Properties {
-        mode: properties.mode | 0o700,
-        attributes: Vec::new(),
-        ..*properties
-    };
-    Handle::Open(directory.as_fd())
-        .set(&writable, path.bytes())
-        .map(|()| true)
+    let set = Handle::Open(directory.as_fd()).set(&rights, path.bytes());
+    set.inspect_err(|_| discard())?;
+    match rename(parent, &temporary, name, Existing::Refuse).inspect_err(|_| discard()) {
+        Err(Errno::EXIST) => Ok(false),
+        renamed => renamed.map(|()| true).map_err(not_created),
+    }
 }
 
 fn file_type(target: &Target, path: &Inside) -> Result<Option<FileType>, PathError> {

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use tempfile::TempDir;
 
-use super::{assert_same, describe, directory, shell};
+use super::{acl, assert_same, attributes, describe, directory, set_attribute, shell};
 use crate::tree::{Existing, PathError, Selector, Source, is_occupied, pack};
 
 const FILES: &str = "mkdir -p a images/2026 images2; echo logo >images/logo.png; echo deep >images/2026/x
@@ -165,5 +165,56 @@ fn a_refusal_changes_nothing() {
         )
         .unwrap_err();
         assert_eq!(describe(top.path()), before);
+    }
+}
+
+#[test]
+fn nothing_inherits_the_default_acl_of_its_directory() {
+    let (top, stream) = volume("chmod 640 images/logo.png", "mv images expected");
+    let top = top.path();
+    shell(top, "mkdir images");
+    set_attribute(&top.join("images"), "system.posix_acl_default", &acl());
+    restore(top, &stream, "images", Existing::Refuse).unwrap();
+    for name in ["logo.png", "pipe", "2026", "2026/x"] {
+        let found = attributes(&top.join("images").join(name));
+        assert_eq!(
+            found,
+            attributes(&top.join("expected").join(name)),
+            "{name}"
+        );
+    }
+}
+
+#[test]
+fn a_repetition_after_an_interruption_gives_directories_their_rights() {
+    let (top, mut stream) = volume("mkdir -p box/inner; touch box/inner/f; chmod 750 box", "");
+    let top = top.path();
+    set_attribute(&top.join("box"), "system.posix_acl_default", &acl());
+    stream.clear();
+    pack(top, Source::Stopped, None, &mut stream).unwrap();
+    shell(top, "mv box expected");
+    let selector = Selector {
+        path: b"box",
+        linked: None,
+        max_bytes: 100_000,
+    };
+    let selection = selector
+        .select(&mut &stream[..], tempfile::tempfile().unwrap())
+        .unwrap();
+    selection
+        .spool
+        .set_len(selection.offsets[b"box/inner/f".as_slice()])
+        .unwrap();
+    selection.put_back(top, Existing::Refuse).unwrap_err();
+    assert!(top.join("box/inner").exists());
+
+    restore(top, &stream, "box", Existing::Refuse).unwrap();
+    for name in ["", "inner", "inner/f"] {
+        let [found, expected] = ["box", "expected"].map(|side| top.join(side).join(name));
+        assert_eq!(attributes(&found), attributes(&expected), "{name}");
+        assert_eq!(
+            found.metadata().unwrap().permissions(),
+            expected.metadata().unwrap().permissions()
+        );
     }
 }
