@@ -73,7 +73,8 @@ impl Volumes {
     ) -> io::Result<VolumeReply> {
         let mut backup = self.live.take().ok_or(io::ErrorKind::InvalidInput)?;
         let mut body = link.output.writer();
-        let (backup, report) = watched(backup.stall, move |pass| {
+        let (backup, report) = watched(backup.stall, move |mut pass| {
+            pass.surveyed = backup.survey.entries.clone();
             let (path, since) = (
                 backup.volume.path(),
                 backup

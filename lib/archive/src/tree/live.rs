@@ -5,25 +5,26 @@
 //! | a file has just changed | the pass waits until it rests |
 //! | a file changes while it is read | a second entry follows, which replaces the first one, as usual for tar |
 //! | a file never rests | it is stored as it was read, and named |
-//! | a directory moves to a place that the pass has left | it is missing, and [named](LivePass::name_moved) |
+//! | a file or directory moves to a place that the pass has left | it is stored at the end: see `moved.rs` |
 //! | the times of a file prove nothing: see [`Listing`] | a difference compares its checksum |
 //! | another client of a network file system has changed a file | the pass asks the server, and ignores cached attributes |
 //! | such a client has removed an open file | the name is looked up again |
 
-use std::collections::HashSet;
 use std::fs::{File, Metadata};
 use std::io::{self, Write};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, UNIX_EPOCH};
 
 use rustix::fs::{AtFlags, StatxFlags, statx};
 use rustix::io::Errno;
 
 use super::listing::{Listing, Seen, Stamp};
+use super::moved::{FileId, FileSet, MissingFiles};
 use super::pack::{Packer, walk};
+use super::target::is_within;
 use super::{Error, Source, databases, failed, shown};
 
 /// A file rests if it has not changed for so long. Uploads and exports write more often.
@@ -43,6 +44,8 @@ pub struct LivePass {
     pub rest: Duration,
     /// Grows for as long as the file system and the output respond.
     pub progress: Arc<AtomicU64>,
+    /// The [entries of a survey](LiveReport::entries). A copy has each of them that still exists, wherever it moves.
+    pub surveyed: FileSet,
 }
 
 /// What a pass has found.
@@ -62,11 +65,11 @@ pub struct LiveReport {
     pub restless: SomePaths,
     /// Files of databases. A survey finds only those that have a known name.
     pub databases: SomePaths,
-    directories: HashSet<DirectoryId>,
+    /// The entries that the pass has met.
+    pub entries: FileSet,
+    /// Whether a walk has shown that all missing files were deleted.
+    lacks_only_deleted: bool,
 }
-
-/// An inode and its birth time, which a rename keeps.
-type DirectoryId = (u64, Option<SystemTime>);
 
 /// The first few of any number of paths.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -84,6 +87,10 @@ pub(super) enum Purpose {
     Copy,
     /// A copy whose listing is kept.
     Base,
+    /// Only the files that a copy has missed are read.
+    Appendix,
+    /// Those files are named.
+    Naming,
 }
 
 /// The state of a pass.
@@ -92,8 +99,11 @@ pub(super) struct Watch {
     pass: LivePass,
     top: File,
     wait_left: Duration,
-    /// The directories to name.
-    missed: HashSet<DirectoryId>,
+    missing: MissingFiles,
+    /// The latest directory that an appendix has found. It stores all names there, also further ones of known files.
+    moved_directory: Option<Vec<u8>>,
+    /// Whether the current walk has met a missing file.
+    has_found: bool,
     report: LiveReport,
 }
 
@@ -109,6 +119,7 @@ impl Default for LivePass {
         Self {
             rest: REST,
             progress: Arc::default(),
+            surveyed: FileSet::default(),
         }
     }
 }
@@ -140,16 +151,16 @@ impl LivePass {
         self.run(directory, Purpose::Base, None, output)
     }
 
-    /// Adds to the restless paths of a copy the directories that it lacks, although they existed before it and still do.
+    /// Adds to the restless paths of a copy the entries that it lacks, although they existed before it and still do.
     pub fn name_moved(
         &self,
         directory: &Path,
         survey: &LiveReport,
         copy: &mut LiveReport,
     ) -> Result<(), Error> {
-        let mut watch = self.watch(directory, Purpose::Survey)?;
-        watch.missed = &survey.directories - &copy.directories;
-        if !watch.missed.is_empty() {
+        let mut watch = self.watch(directory, Purpose::Naming)?;
+        watch.missing = MissingFiles::new(&survey.entries, &copy.entries);
+        if !copy.lacks_only_deleted && !watch.missing.is_empty() {
             watch.report.restless = copy.restless.clone();
             walk(
                 directory,
@@ -172,6 +183,7 @@ impl LivePass {
     ) -> Result<(LiveReport, Listing), Error> {
         let mut watch = self.watch(directory, purpose)?;
         let packed = walk(directory, Source::Live, since, output, Some(&mut watch))?;
+        watch.report.entries = watch.missing.met;
         Ok((watch.report, packed.listing))
     }
 
@@ -183,7 +195,9 @@ impl LivePass {
             pass: self.clone(),
             top,
             wait_left: self.rest * WAITS_PER_PASS,
-            missed: HashSet::new(),
+            missing: MissingFiles::new(&self.surveyed, &FileSet::default()),
+            moved_directory: None,
+            has_found: false,
             report: LiveReport::default(),
         })
     }
@@ -200,12 +214,58 @@ impl SomePaths {
 }
 
 impl Watch {
-    pub(super) fn enter(&mut self, path: &[u8], directory: &Metadata) {
-        let id = (directory.ino(), directory.created().ok());
-        self.report.directories.insert(id);
-        if self.missed.contains(&id) {
+    /// Notes a directory, and returns whether it has moved to this place.
+    pub(super) fn enter(&mut self, path: &[u8], directory: &Metadata) -> bool {
+        let is_inside = self.is_in_moved_directory(path);
+        let was_missing = self.meet(path, directory);
+        if was_missing && !is_inside && self.purpose == Purpose::Appendix {
+            self.moved_directory = Some(path.to_vec());
+        }
+        was_missing || is_inside
+    }
+
+    /// Whether the current walk reads an entry that is no directory.
+    pub(super) fn wants(&mut self, path: &[u8], metadata: &Metadata) -> bool {
+        match self.purpose {
+            Purpose::Survey | Purpose::Copy | Purpose::Base => true,
+            Purpose::Appendix => {
+                self.missing.contains(FileId::of(metadata)) || self.is_in_moved_directory(path)
+            }
+            Purpose::Naming => {
+                self.meet(path, metadata);
+                false
+            }
+        }
+    }
+
+    /// Prepares a further walk, if missing files may still exist.
+    pub(super) fn begin_appendix(&mut self) -> bool {
+        let has_found = std::mem::take(&mut self.has_found);
+        self.report.lacks_only_deleted = self.purpose == Purpose::Appendix && !has_found;
+        if !has_found
+            || self.missing.is_empty()
+            || matches!(self.purpose, Purpose::Survey | Purpose::Naming)
+        {
+            return false;
+        }
+        (self.purpose, self.moved_directory) = (Purpose::Appendix, None);
+        true
+    }
+
+    /// Returns whether the entry was missing.
+    fn meet(&mut self, path: &[u8], metadata: &Metadata) -> bool {
+        let was_missing = self.missing.store(path, FileId::of(metadata));
+        if was_missing && self.purpose == Purpose::Naming {
             self.report.restless.add(path);
         }
+        self.has_found |= was_missing;
+        was_missing
+    }
+
+    fn is_in_moved_directory(&self, path: &[u8]) -> bool {
+        self.moved_directory
+            .iter()
+            .any(|directory| is_within(path, directory))
     }
 
     pub(super) fn advance(&self) {
@@ -243,6 +303,7 @@ impl Watch {
     }
 
     fn count(&mut self, path: &[u8], metadata: &Metadata, seen: &Seen, earlier: Option<&Seen>) {
+        self.meet(path, metadata);
         let report = &mut self.report;
         report.files += 1;
         if !seen.notes.is_link {

@@ -1,7 +1,7 @@
 //! Joins a complete stream and one difference to it into a complete stream, without a disk.
 //!
-//! Both are in the order of [`pack`](super::pack), except that a deletion may come early. The result has no deletions, so
-//! every tar program extracts exactly the later state.
+//! Both are in the order of [`pack`](super::pack), except that a deletion may come early, and that an appendix may follow
+//! (`moved.rs`). The result has no deletions, so every tar program extracts exactly the later state.
 
 use std::cmp::Ordering;
 use std::collections::HashSet;
@@ -29,6 +29,8 @@ struct Input {
     next: Option<Entry>,
     /// The bytes of the current entry that still have to be passed on.
     unread: u64,
+    /// How often the top directory has appeared. From the second time on, the entries belong to an appendix.
+    starts: usize,
     has_ended: bool,
 }
 
@@ -49,6 +51,9 @@ impl Merged {
     fn step(&mut self) -> Result<(), Error> {
         self.base.peek()?;
         self.difference.peek()?;
+        if let Some(entry) = self.base.next.take_if(|_| self.base.starts > 1) {
+            return decode::pass_on(&mut self.base.stream, entry.data_bytes(), &mut io::sink());
+        }
         if let Some(deletion) = self
             .difference
             .next
@@ -58,8 +63,10 @@ impl Merged {
             return Ok(());
         }
         let order = match (&self.base.next, &self.difference.next) {
-            (Some(old), Some(new)) => names(&old.path).cmp(names(&new.path)),
-            (Some(_), None) => Ordering::Less,
+            (Some(old), Some(new)) if self.difference.starts < 2 => {
+                names(&old.path).cmp(names(&new.path))
+            }
+            (Some(_), _) => Ordering::Less,
             (None, _) => Ordering::Greater,
         };
         let is_replaced = order.is_eq()
@@ -123,6 +130,7 @@ impl Input {
             stream: BufReader::with_capacity(BUFFER_BYTES, stream),
             next: None,
             unread: 0,
+            starts: 0,
             has_ended: false,
         }
     }
@@ -131,6 +139,11 @@ impl Input {
         if self.next.is_none() && !self.has_ended {
             self.next = decode::entry_inside(&mut self.stream)?;
             self.has_ended = self.next.is_none();
+            self.starts += usize::from(
+                self.next
+                    .as_ref()
+                    .is_some_and(|entry| entry.path.is_empty()),
+            );
         }
         Ok(())
     }

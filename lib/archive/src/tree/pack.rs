@@ -20,6 +20,7 @@ use super::entry::{Entry, Kind, Properties, stored};
 use super::file_data::FileReader;
 use super::listing::{Listing, Notes, Seen, Settled, Stamp};
 use super::live::{Purpose, Watch, current_metadata};
+use super::moved::APPENDICES;
 use super::{BUFFER_BYTES, Error, MAX_DEPTH, Packed, Source, Totals, encode, failed, holes, shown};
 
 /// Writes `directory` to `output`, which needs no buffer, and flushes it. With `since`, the stream has only the changes
@@ -60,6 +61,18 @@ pub(super) fn walk(
         totals: Totals::default(),
     };
     let children = packer.directory(&top, &metadata, since.map(|since| &since.top))?;
+    for _ in 0..APPENDICES {
+        if !packer
+            .watch
+            .as_deref_mut()
+            .is_some_and(Watch::begin_appendix)
+        {
+            break;
+        }
+        // An appendix may replace the first name of a hard link.
+        packer.links.clear();
+        packer.directory(&top, &top.metadata().map_err(failed("read", name))?, None)?;
+    }
     encode::end(&mut packer.output).map_err(Error::Stream)?;
     let top = Seen::directory(Box::default(), &metadata, children);
     Ok(Packed {
@@ -144,11 +157,16 @@ impl Packer<'_> {
             return Err(failed("read", &self.path)(cause));
         }
         let entry = self.entry(Kind::Directory, metadata, Handle::Open(directory.as_fd()))?;
-        if let Some(watch) = &mut self.watch {
-            watch.enter(&self.path, metadata);
-        }
+        let has_moved = self
+            .watch
+            .as_mut()
+            .is_some_and(|watch| watch.enter(&self.path, metadata));
         self.parents.push(Some(entry));
-        if !self.settled.is_unchanged(earlier, Stamp::of(metadata)) {
+        let is_written = match self.purpose() {
+            Some(Purpose::Appendix | Purpose::Naming) => has_moved,
+            _ => !self.settled.is_unchanged(earlier, Stamp::of(metadata)),
+        };
+        if is_written {
             self.write_parents()?;
         }
         match names(directory) {
@@ -180,10 +198,15 @@ impl Packer<'_> {
                 let children = self.directory(&directory, &metadata, earlier)?;
                 Ok(Some(Seen::directory(name, &metadata, children)))
             }
-            _ if self.watch.is_some() => {
-                self.watched_leaf(parent, &name, (found, metadata), earlier)
-            }
-            _ => self.leaf(&name, &found, &metadata, earlier).map(Some),
+            _ => match self
+                .watch
+                .as_mut()
+                .map(|watch| watch.wants(&self.path, &metadata))
+            {
+                Some(true) => self.watched_leaf(parent, &name, (found, metadata), earlier),
+                Some(false) => Ok(None),
+                None => self.leaf(&name, &found, &metadata, earlier).map(Some),
+            },
         }
     }
 

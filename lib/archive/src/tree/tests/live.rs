@@ -126,23 +126,80 @@ fn a_file_that_never_rests_is_stored_and_named() {
     assert!(stored.len() >= 600_000 && now.starts_with(&stored));
 }
 
+/// Packs `from` after a survey, and runs a script while the large file `m` is read.
+fn pack_during(from: &Path, since: Option<&Listing>, script: &str) -> (Vec<u8>, Option<Listing>) {
+    shell(from, "head -c 600000 /dev/urandom >m");
+    let surveyed = pass().survey(from, since).unwrap().entries;
+    let pass = LivePass { surveyed, ..pass() };
+    let mut stream = Disturbed(Vec::new(), 0, |write| {
+        if write == 0 {
+            shell(from, script);
+        }
+    });
+    let (report, listing) = match since {
+        Some(_) => (pass.pack(from, since, &mut stream).unwrap(), None),
+        None => pass
+            .pack_base(from, &mut stream)
+            .map(|(report, listing)| (report, Some(listing)))
+            .unwrap(),
+    };
+    assert_eq!(report.restless.count, 0, "{script}");
+    (stream.0, listing)
+}
+
 #[test]
-fn a_directory_that_moves_behind_the_pass_is_named() {
+fn what_moves_behind_the_pass_is_stored() {
+    for script in [
+        "mv new/mail cur; rm new/spam",
+        "ln new/mail cur; rm new/mail",
+        "mv new/album new/empty cur",
+        "mv cur/log cur/a.log; mv new/mail cur/log",
+    ] {
+        for is_difference in [false, true] {
+            let from = directory();
+            let from = from.path();
+            shell(
+                from,
+                "mkdir -p cur new/album new/empty; for f in cur/log new/{mail,spam,album/photo}; do echo $f >$f; done",
+            );
+            let (mut stream, mut listing) =
+                pack_during(from, None, if is_difference { "" } else { script });
+            let listing = listing.take().unwrap();
+            let base = stream.clone();
+            if is_difference {
+                stream = merged(&base, &pack_during(from, Some(&listing), script).0).unwrap();
+            }
+            let to = directory();
+            unpack(&stream[..], to.path()).unwrap();
+            shell(from, &format!("diff -r . {} >&2", to.path().display()));
+
+            // Nothing of an appendix returns after its deletion.
+            shell(from, "rm -rf cur/mail cur/album/photo cur/log");
+            assert_restores(
+                &merged(&base, &pack_during(from, Some(&listing), "").0).unwrap(),
+                from,
+            );
+        }
+    }
+}
+
+#[test]
+fn what_has_escaped_a_copy_is_named() {
     let from = directory();
     let from = from.path();
     shell(
         from,
-        "mkdir -p a z/album z/removed; head -c 600000 /dev/urandom >m",
+        "mkdir -p a z/album z/removed; touch z/mail; head -c 600000 /dev/urandom >m",
     );
     let survey = pass().survey(from, None).unwrap();
     let mut stream = Disturbed(Vec::new(), 0, |write| {
         if write == 0 {
-            shell(from, "mkdir a/new; mv z/album a; rmdir z/removed");
+            shell(from, "mkdir a/new; mv z/album z/mail a; rmdir z/removed");
         }
     });
     let mut report = pass().pack(from, None, &mut stream).unwrap();
     pass().name_moved(from, &survey, &mut report).unwrap();
-    assert_eq!(report.restless.first, [Path::new("a/album")]);
+    assert_eq!(report.restless.first, ["a/album", "a/mail"].map(Path::new));
 }
 
 #[test]
