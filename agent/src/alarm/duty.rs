@@ -49,6 +49,8 @@ pub enum Duty {
     EngineFirewall,
     /// Having the engine's chains in the host's firewall, which it needs to start containers.
     EngineChains,
+    /// Deleting the files that a restore or a move has replaced.
+    RemoveReplaced,
 }
 
 /// A name for programs, the failure with its consequence, and the remedy.
@@ -191,6 +193,11 @@ impl Duty {
                 Impairment::ENGINE_CHAINS,
                 "has lost Docker's firewall rules, so containers cannot reach the internet, and new tasks fail",
                 RESTART_ENGINE,
+            ],
+            Self::RemoveReplaced => [
+                "remove-replaced",
+                "cannot delete the files that a restore or a move has left, so the next restore of that volume there waits",
+                "on that node, unmount that path, or make it removable; the node then deletes the other files",
             ],
             Self::FindManagers => [
                 "ec2-managers",

@@ -3,9 +3,11 @@
 use std::collections::BTreeSet;
 use std::fs::{self, File, OpenOptions};
 use std::io;
+use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
+use swarmlet_archive::tree::STAGING_PREFIX;
 use swarmlet_proto::v1::VolumeReply;
 
 use crate::random::random;
@@ -42,14 +44,19 @@ pub(super) fn has_files_below(top: &Path, path: &str) -> bool {
 pub(super) fn usage(top: PathBuf) -> io::Result<VolumeReply> {
     fs::read_dir(&top)?;
     let (mut files, mut bytes, mut length) = (0, 0, 0_u64);
-    let (mut linked, mut directories) = (BTreeSet::new(), vec![top]);
+    let (mut linked, mut directories) = (BTreeSet::new(), vec![top.clone()]);
     while let Some(directory) = directories.pop() {
-        for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
+        for entry in fs::read_dir(&directory).into_iter().flatten().flatten() {
             let Ok(found) = entry.metadata() else {
                 continue;
             };
             if found.is_dir() {
-                directories.push(entry.path());
+                let is_staged = directory == top
+                    && entry
+                        .file_name()
+                        .as_bytes()
+                        .starts_with(STAGING_PREFIX.as_bytes());
+                directories.extend((!is_staged).then(|| entry.path()));
                 continue;
             }
             files += 1;

@@ -5,6 +5,7 @@
 
 mod build;
 mod disk;
+mod in_place;
 mod observe;
 mod open_volume;
 pub(crate) mod program;

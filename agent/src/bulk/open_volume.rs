@@ -4,9 +4,14 @@ use std::fs::{self, File};
 use std::io;
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::MetadataExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use rustix::fs::{AtFlags, StatxAttributes, StatxFlags, statx};
+
+use crate::random::random;
+
+/// A file next to the directory of a volume. It changes whenever a restore moves files inside that directory.
+const REPLACEMENT: &str = "swarmlet-replacement";
 
 /// The descriptor keeps a network file system available, even if the engine detaches it with its last container.
 pub(super) struct OpenVolume {
@@ -14,11 +19,22 @@ pub(super) struct OpenVolume {
     /// Where the engine has the files.
     pub(super) place: PathBuf,
     pub(super) is_mounted: bool,
+    replacement: Option<Vec<u8>>,
+}
+
+/// Makes [`OpenVolume::check_same`] fail for those who have the volume open.
+pub(super) fn note_replacement(place: &Path) -> io::Result<()> {
+    fs::write(place.with_file_name(REPLACEMENT), random().to_string())
+}
+
+fn last_replacement(place: &Path) -> Option<Vec<u8>> {
+    fs::read(place.with_file_name(REPLACEMENT)).ok()
 }
 
 impl OpenVolume {
     pub(super) fn plain(place: PathBuf) -> io::Result<Self> {
         Ok(Self {
+            replacement: last_replacement(&place),
             directory: File::open(&place)?,
             place,
             is_mounted: false,
@@ -36,6 +52,7 @@ impl OpenVolume {
                 directory,
                 place,
                 is_mounted: true,
+                replacement: None,
             }),
             Err(error) if error.kind() != io::ErrorKind::NotFound => {
                 Err(io::Error::other(format!(
@@ -60,7 +77,7 @@ impl OpenVolume {
             fs::metadata(&self.place)
                 .is_ok_and(|now| (now.dev(), now.ino()) == (own.dev(), own.ino()))
         };
-        if self.is_mounted || is_at_place() {
+        if self.is_mounted || (is_at_place() && self.replacement == last_replacement(&self.place)) {
             return Ok(());
         }
         Err(io::Error::other(
@@ -82,6 +99,9 @@ mod tests {
         assert!(OpenVolume::mounted("media", "/proc".into()).is_ok());
         let volume = OpenVolume::plain(place.clone()).unwrap();
         volume.check_same().unwrap();
+        note_replacement(&place).unwrap();
+        volume.check_same().unwrap_err();
+        let volume = OpenVolume::plain(place.clone()).unwrap();
         fs::rename(&place, top.path().join("old")).unwrap();
         fs::create_dir(&place).unwrap();
         volume.check_same().unwrap_err();

@@ -9,18 +9,54 @@
 //! Each step between these states is one `rename`, and the names that exist say which state it is. Both directions can
 //! therefore be repeated. `RENAME_EXCHANGE` would need one call, but not every file system has it, and a repetition could
 //! not tell which side is which.
+//!
+//! A volume with its own disk keeps its directory: see `in_place.rs`.
 
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// The directory that keeps the data of one operation for one volume. It is on the file system of the volume.
+use swarmlet_removal::remove_tree;
+
+use super::in_place::{InPlace, has_own_disk};
+use crate::runtime::filling::inside;
+use crate::runtime::inner_directories::copy;
+
+/// The directory of the staging volume, which keeps the data of one operation for one volume.
 #[derive(Debug, Clone)]
 pub(super) struct Staging(pub(super) PathBuf);
 
 impl Staging {
-    /// The data that the operation brings.
-    pub(super) fn incoming(&self) -> PathBuf {
+    /// Makes a place for incoming data, on the disk of the volume that it will replace.
+    pub(super) fn prepare(&self, replaced: Option<&Path>, operation: &str) -> io::Result<()> {
+        match replaced {
+            Some(volume) if has_own_disk(volume, &self.0)? => {
+                InPlace::create(&self.0, volume, operation).map(drop)
+            }
+            _ => fs::create_dir(self.incoming()),
+        }
+    }
+
+    pub(super) fn is_in_place(&self) -> io::Result<bool> {
+        Ok(InPlace::open(&self.0)?.is_some())
+    }
+
+    /// Reads the directory with the data that the operation brings.
+    pub(super) fn read<T>(&self, read: impl FnOnce(&Path) -> io::Result<T>) -> io::Result<T> {
+        match InPlace::open(&self.0)? {
+            Some(staged) => read(&inside(&staged.incoming()?)),
+            None => read(&self.incoming()),
+        }
+    }
+
+    /// Changes that directory.
+    pub(super) fn write<T>(&self, write: impl FnOnce(&Path) -> io::Result<T>) -> io::Result<T> {
+        let written = self.read(write)?;
+        InPlace::open(&self.0)?.map_or(Ok(()), |staged| staged.count())?;
+        Ok(written)
+    }
+
+    fn incoming(&self) -> PathBuf {
         self.0.join("new")
     }
 
@@ -30,7 +66,10 @@ impl Staging {
 
     /// Whether the volume may no longer have its own data.
     pub(super) fn has_begun(&self) -> io::Result<bool> {
-        self.replaced().try_exists()
+        match InPlace::open(&self.0)? {
+            Some(staged) => staged.has_begun(),
+            None => self.replaced().try_exists(),
+        }
     }
 
     /// Records that the node had no such volume, before the operation creates it.
@@ -43,9 +82,18 @@ impl Staging {
     }
 
     pub(super) fn install(&self, volume: &Path) -> io::Result<()> {
+        if let Some(staged) = InPlace::open(&self.0)? {
+            return staged.install();
+        }
         if !self.has_begun()? {
             // Without it, the volume would be left without a directory.
             fs::metadata(self.incoming())?;
+            if has_own_disk(volume, &self.0)? {
+                return Err(io::Error::other(format!(
+                    "{volume:?} is a link or a mount point, but the data was staged on another disk: upgrade all managers, \
+                     and try again"
+                )));
+            }
             rename(volume, &self.replaced())?;
         }
         if self.incoming().try_exists()? {
@@ -55,6 +103,9 @@ impl Staging {
     }
 
     pub(super) fn undo(&self, volume: &Path) -> io::Result<()> {
+        if let Some(staged) = InPlace::open(&self.0)? {
+            return staged.undo();
+        }
         if !self.has_begun()? {
             return Ok(());
         }
@@ -66,6 +117,11 @@ impl Staging {
 
     /// Takes the directory of another volume as the incoming data, and leaves an empty one there.
     pub(super) fn take(&self, scratch: &Path) -> io::Result<()> {
+        if self.is_in_place()? {
+            self.write(|incoming| copy(scratch, incoming))?;
+            remove_tree(scratch)?;
+            return fs::create_dir(scratch);
+        }
         rustix::fs::syncfs(File::open(scratch)?)?;
         rename(scratch, &self.incoming())?;
         fs::create_dir(scratch)
@@ -73,16 +129,29 @@ impl Staging {
 
     /// Whether the installation has replaced any file.
     pub(super) fn has_replaced(&self) -> io::Result<bool> {
-        Ok(self.has_begun()? && fs::read_dir(self.replaced())?.next().is_some())
+        if !self.has_begun()? {
+            return Ok(false);
+        }
+        let mut entries = match InPlace::open(&self.0)? {
+            Some(staged) => fs::read_dir(inside(&staged.replaced()?))?,
+            None => fs::read_dir(self.replaced())?,
+        };
+        Ok(entries.next().is_some())
     }
 
     /// Makes the replaced data the directory of an empty volume.
     pub(super) fn keep_replaced(&self, volume: &Path) -> io::Result<()> {
-        rename(&self.replaced(), volume)
+        match InPlace::open(&self.0)? {
+            Some(staged) => copy(&inside(&staged.replaced()?), volume),
+            None => rename(&self.replaced(), volume),
+        }
     }
 
-    /// Deletes all data. The engine could do that, too, but not within the time limit of a call.
+    /// Deletes all data. The engine would cross mounts, and exceed the time limit of a call.
     pub(super) fn clear(&self) -> io::Result<()> {
+        if let Some(staged) = InPlace::open(&self.0)? {
+            return staged.clear();
+        }
         // Half-deleted data must not look like one of the states.
         let trash = self.0.join("trash");
         fs::create_dir_all(&trash)?;
@@ -91,7 +160,7 @@ impl Staging {
                 rename(&directory, &trash.join(name))?;
             }
         }
-        swarmlet_removal::remove_tree(trash)
+        remove_tree(trash)
     }
 }
 

@@ -1,7 +1,8 @@
 //! Reads and writes the directories of volumes for a manager. `core/src/data/operations/mod.rs` has the design.
 //!
 //! Incoming data is staged in a second volume of the engine, `swarmlet-staging-OPERATION-NAME`. It is on the right file
-//! system, users can see it, and the real volume does not exist before its data is complete.
+//! system, users can see it, and the real volume does not exist before its data is complete. A volume with a mount inside
+//! is not replaced: the mount would move away with the old files.
 
 mod live;
 
@@ -21,12 +22,13 @@ use swarmlet_proto::v1::volume_request::Kind;
 use swarmlet_proto::v1::{VolumeProgram, VolumeReply, VolumeRequest, VolumeTidy};
 use tokio::sync::{Mutex, OwnedMutexGuard};
 
-use super::disk::{free_bytes, has_files_below, temporary, usage};
+use super::disk::{free_bytes, has_files_below, spare_bytes, temporary, usage};
 use super::spool::Spool;
 use super::swap::Staging;
 use super::{blocking, observe, program, too_old};
+use crate::alarm::{Alarm, Duty};
 use crate::runtime::inner_directories::OF_TASKS;
-use crate::runtime::volume::HostVolume;
+use crate::runtime::volume::{HostVolume, inner_mounts};
 use crate::runtime::{Runtime, Scope};
 
 /// How often the engine is asked whether a volume is unused, and the pause in between. Its list of containers may lag
@@ -39,6 +41,10 @@ const TIDY_POLL: Duration = Duration::from_millis(200);
 /// Lets only one connection at a time change the data of a volume: a clean-up may arrive while a copy still ends.
 #[derive(Clone, Default)]
 pub(super) struct Locks(Arc<std::sync::Mutex<BTreeMap<String, Weak<Mutex<()>>>>>);
+
+/// The staging volumes that cannot be emptied. The leader repeats each clean-up on a new connection.
+static UNCLEARED: std::sync::Mutex<BTreeMap<String, Alarm>> =
+    std::sync::Mutex::new(BTreeMap::new());
 
 /// The volumes of the node, for one connection.
 pub(super) struct Volumes {
@@ -105,7 +111,7 @@ impl Volumes {
             Kind::Unpack(_) => {
                 let staged = self.staging(&request).await?.ok_or_else(unstaged)?.1;
                 let unpacked = link.input.read_with(move |body| {
-                    tree::unpack(body, &staged.incoming()).map_err(io::Error::other)
+                    staged.write(|incoming| tree::unpack(body, incoming).map_err(io::Error::other))
                 });
                 let totals = unpacked.await?;
                 self.check_complete(&request).await?;
@@ -121,10 +127,10 @@ impl Volumes {
                 self.load(&command, dump).await
             }
             Kind::Receive(_) => {
-                let Staging(staged) = self.staging(&request).await?.ok_or_else(unstaged)?.1;
-                let dump = self.spool.insert(receive(link, staged.clone()).await?);
+                let staged = self.staging(&request).await?.ok_or_else(unstaged)?.1;
+                let dump = self.spool.insert(receive(link, staged.0.clone()).await?);
                 Ok(VolumeReply {
-                    free_bytes: free_bytes(&staged)?,
+                    free_bytes: free_bytes(&staged.0)?.min(staged.read(free_bytes)?),
                     ..of_length(dump.metadata()?.len())
                 })
             }
@@ -176,7 +182,7 @@ impl Volumes {
         if request.identity.is_some()
             && let Ok(found) = self.measure(request).await
         {
-            (reply.bytes, reply.labels) = (found.bytes, found.labels);
+            (reply.bytes, reply.labels, reply.mounts) = (found.bytes, found.labels, found.mounts);
         }
         Ok(reply)
     }
@@ -188,7 +194,7 @@ impl Volumes {
         self.check_unused(&name).await?;
         let taken = blocking(move || {
             staging.take(&scratch)?;
-            usage(staging.incoming())
+            staging.read(|incoming| usage(incoming.to_owned()))
         });
         taken.await
     }
@@ -207,9 +213,12 @@ impl Volumes {
                 let (staging, kept) = (staging.clone(), kept.map_err(io::Error::other)?);
                 blocking(move || staging.keep_replaced(&directory(&kept)?)).await?;
             }
-            blocking(move || staging.clear()).await?;
+            let cleared = blocking(move || staging.clear()).await;
+            note_clearing(&volume.reported.name, cleared.as_ref().err());
+            cleared?;
             self.remove(&volume).await?;
         }
+        note_clearing(&staging_name(request)?, None);
         let _load_has_ended = self.locks.lock(&staging_name(request)?).await;
         let prefix = self.scratch_prefix(request)?;
         for volume in self
@@ -245,6 +254,7 @@ impl Volumes {
             let mut found = VolumeReply {
                 free_bytes: free_bytes(&directory)?,
                 labels: volume.labels,
+                mounts: inner_mounts(&directory)?,
                 ..usage(directory)?
             };
             for more in pending.into_iter().filter_map(|data| usage(data).ok()) {
@@ -273,16 +283,14 @@ impl Volumes {
         let Some(present) = self.find(&name).await?.and_then(|volume| volume.directory) else {
             return Ok(());
         };
-        let staged = self
-            .staging(request)
-            .await?
-            .ok_or_else(unstaged)?
-            .1
-            .incoming();
+        let staging = self.staging(request).await?.ok_or_else(unstaged)?.1;
         let has_pending = !self.pending(&name).await?.is_empty();
-        blocking(move || {
-            let has = |top: &Path, path: &str| has_files_below(top, path) || has_files_below(top, OF_TASKS);
-            let is_lost = |path: &&String| !has(&staged, path) && (has_pending || has(&present, path));
+        let check = move |staged: &Path| {
+            let has = |top: &Path, path: &str| {
+                has_files_below(top, path) || has_files_below(top, OF_TASKS)
+            };
+            let is_lost =
+                |path: &&String| !has(staged, path) && (has_pending || has(&present, path));
             paths.iter().find(is_lost).map_or(Ok(()), |path| {
                 Err(io::Error::other(format!(
                     "this backup has no file in directory {path} of volume {name}, which is a VOLUME of the image \
@@ -290,8 +298,8 @@ impl Volumes {
                      delete that data, pass --allow-empty"
                 )))
             })
-        })
-        .await
+        };
+        blocking(move || staging.read(check)).await
     }
 
     async fn pack(
@@ -349,13 +357,34 @@ impl Volumes {
     }
 
     async fn stage(&self, request: &VolumeRequest) -> io::Result<VolumeReply> {
-        let name = staging_name(request)?;
-        let created = self.runtime.create_volume(&name, &request.labels).await;
+        let present = self
+            .find(&request.volume)
+            .await?
+            .filter(|_| request.replaces);
+        let present = present.and_then(|volume| volume.directory);
+        let created = self
+            .runtime
+            .create_volume(&staging_name(request)?, &request.labels)
+            .await;
         let staging = Staging(directory(&created.map_err(io::Error::other)?)?);
+        let request = request.clone();
         blocking(move || {
-            fs::create_dir(staging.incoming())?;
+            if let Some(present) = &present {
+                check_no_mounts(&request.volume, present)?;
+            }
+            staging.prepare(present.as_deref(), &request.operation)?;
+            if let Some(present) = present.filter(|_| request.keeps_replaced)
+                && staging.is_in_place()?
+                && usage(present)?.bytes > spare_bytes(&staging.0)?
+            {
+                return Err(io::Error::other(format!(
+                    "volume {} has its own disk, and Docker's disk has no room to keep its present data: free some space \
+                     there, or load the dump into the running task with --load COMMAND",
+                    request.volume
+                )));
+            }
             Ok(VolumeReply {
-                free_bytes: free_bytes(&staging.0)?,
+                free_bytes: staging.read(free_bytes)?,
                 ..VolumeReply::default()
             })
         })
@@ -386,8 +415,14 @@ impl Volumes {
             if !staging.has_begun()? {
                 self.check_unused(name).await?;
             }
-            let (staging, directory) = (staging.clone(), directory(&volume)?);
-            blocking(move || staging.install(&directory)).await
+            let (staging, directory, name) = (staging.clone(), directory(&volume)?, name.clone());
+            let install = move || {
+                if !staging.has_begun()? {
+                    check_no_mounts(&name, &directory)?;
+                }
+                staging.install(&directory)
+            };
+            blocking(install).await
         };
         match installed.await {
             Ok(()) => Ok(VolumeReply {
@@ -463,6 +498,26 @@ impl Volumes {
             "container {} still uses volume {name}: stop it, and try again",
             users.join(", ")
         )))
+    }
+}
+
+fn check_no_mounts(name: &str, directory: &Path) -> io::Result<()> {
+    inner_mounts(directory)?.first().map_or(Ok(()), |mount| {
+        Err(io::Error::other(format!(
+            "volume {name} cannot be replaced, because {mount} is a mount point inside it, and nothing has changed: unmount \
+             it on that node and try again, or restore into the present directories with `--path .`"
+        )))
+    })
+}
+
+fn note_clearing(staging: &str, error: Option<&io::Error>) {
+    let mut uncleared = UNCLEARED.lock().unwrap_or_else(PoisonError::into_inner);
+    match error {
+        Some(error) => uncleared
+            .entry(staging.to_owned())
+            .or_insert_with(|| Alarm::new(Duty::RemoveReplaced))
+            .raise(error),
+        None => drop(uncleared.remove(staging)),
     }
 }
 

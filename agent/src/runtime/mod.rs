@@ -9,7 +9,7 @@ mod cpu_quota;
 pub mod docker;
 pub mod exec;
 mod exits;
-mod filling;
+pub(crate) mod filling;
 mod generic;
 pub(crate) mod inner_directories;
 pub mod log;

@@ -1,11 +1,13 @@
 //! The named volumes of a runtime.
 
 use std::collections::BTreeMap;
+use std::io;
 use std::path::{Path, PathBuf};
 
 use prost::Message;
 use swarmlet_core::model::{ReportedVolume, VolumeStamp};
 use swarmlet_proto::{durable, v1};
+use swarmlet_removal::MountPoints;
 
 use super::RuntimeError;
 
@@ -51,12 +53,39 @@ pub(super) fn read_stamp(data: &Path) -> Option<VolumeStamp> {
     stamp.try_into().ok()
 }
 
-pub(crate) fn write_stamp(data: &Path, stamp: &VolumeStamp) -> std::io::Result<()> {
+pub(crate) fn write_stamp(data: &Path, stamp: &VolumeStamp) -> io::Result<()> {
     let content = v1::VolumeStamp::from(stamp).encode_to_vec();
     durable::replace_with_digest(&data.with_file_name(STAMP), &content)
 }
 
 /// The answer of a runtime without volumes.
+/// The mount points inside the directory of a volume, quoted for messages.
+pub(crate) fn inner_mounts(data: &Path) -> io::Result<Vec<String>> {
+    let (points, data) = (MountPoints::read()?, data.canonicalize()?);
+    Ok(points
+        .below(&data)
+        .map(|point| format!("{point:?}"))
+        .collect())
+}
+
+/// Refuses a volume whose removal would make the engine delete the files of another disk or directory.
+pub(super) fn check_own_files(data: &Path) -> io::Result<()> {
+    let home = data.parent().unwrap_or(data);
+    if let Some(link) = [home, data].into_iter().find(|path| path.is_symlink()) {
+        return Err(io::Error::other(format!(
+            "{link:?} is a link to {:?}, and swarmlet deletes nothing there: on that node, remove the link, and try again",
+            link.read_link()?
+        )));
+    }
+    let (points, home) = (MountPoints::read()?, home.canonicalize()?);
+    let own = points.containing(&home).filter(|point| *point == home);
+    points.below(&home).last().or(own).map_or(Ok(()), |point| {
+        Err(io::Error::other(format!(
+            "{point:?} is a mount point, and swarmlet deletes nothing there: on that node, unmount it, and try again"
+        )))
+    })
+}
+
 pub(super) fn unsupported<T>() -> Result<T, RuntimeError> {
     Err(RuntimeError::Rejected(
         "this node has no container engine, and therefore no volumes".to_owned(),

@@ -12,7 +12,9 @@ use swarmlet_core::model::{
     OperationPhase as Phase, Task, Timestamp, Volume,
 };
 use swarmlet_core::operations::live::can_copy_live;
-use swarmlet_core::operations::members::{backup_name, backup_record, check_dump, dump_source};
+use swarmlet_core::operations::members::{
+    MemberVolumes, backup_name, backup_record, check_dump, dump_source,
+};
 use swarmlet_core::operations::plan_backup;
 use swarmlet_core::schema;
 use swarmlet_core::state::State;
@@ -20,7 +22,7 @@ use swarmlet_proto::v1;
 use swarmlet_proto::v1::volume_request::Kind;
 
 use super::driver::new_operation;
-use super::node::{NOTHING, NodeLink, blame, has_room, program, recorded};
+use super::node::{NOTHING, NodeLink, blame, has_room, mount_warning, program, recorded};
 use super::{Result, VolumeDone, VolumeError, Volumes, blocking, failed, planned, seconds, size};
 
 /// Labels of a header: the space that the files need, the command of a dump, and the prefix of the volume's labels.
@@ -196,6 +198,7 @@ impl Volumes {
             (DUMP.to_owned(), dump.command.clone()),
             (SERVICE.to_owned(), task.service_name.clone()),
         ]);
+        let mut warnings = Vec::new();
         all.extend(dump.load.clone().map(|load| (LOAD.to_owned(), load)));
         if state
             .node(&home)
@@ -204,6 +207,10 @@ impl Volumes {
             let observe = Kind::Observe(program.task_id.clone());
             let seen = node.ask(recorded(state, name, observe)).await?;
             all.extend(labels(&seen));
+            // A restore through a primary replaces no directory.
+            warnings.extend(
+                mount_warning(name, &seen).filter(|_| MemberVolumes::of(state, name).is_none()),
+            );
             // Otherwise the sockets may be those of other programs.
             if !task.spec.has_sidecars() && task.spec.engine_network() != Some(EngineNetwork::Host)
             {
@@ -217,7 +224,7 @@ impl Volumes {
         let dumped = node.reply().await?;
         let done = VolumeDone {
             summary: format!("a dump of {}", size(dumped.bytes)),
-            warnings: dumped.warnings,
+            warnings: [dumped.warnings, warnings].concat(),
             ..VolumeDone::default()
         };
         Ok((writer, done))
@@ -289,7 +296,10 @@ impl Volumes {
         );
         Ok(Copied {
             writer,
-            done: VolumeDone::new(summary, services),
+            done: VolumeDone {
+                warnings: Vec::from_iter(mount_warning(name, &found)),
+                ..VolumeDone::new(summary, services)
+            },
             restored_bytes: copy.length.filter(|_| is_upgraded),
             database_files: None,
         })

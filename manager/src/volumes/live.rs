@@ -14,7 +14,7 @@ use swarmlet_proto::v1::{self, LiveCopy};
 use super::backup::{Copied, ScheduledSet, header, labels, seal};
 use super::differences::{Base, listing_header};
 use super::driver::short;
-use super::node::{NOTHING, NodeLink, any_copy, recorded};
+use super::node::{NOTHING, NodeLink, any_copy, mount_warning, recorded};
 use super::opened::send;
 use super::{Result, VolumeBackup, VolumeDone, Volumes, blocking, failed, file_count, size};
 
@@ -97,7 +97,11 @@ impl Volumes {
                     file_count(packed.files),
                     size(packed.length())
                 ),
-                warnings: restless.into_iter().chain(databases).collect(),
+                warnings: restless
+                    .into_iter()
+                    .chain(databases)
+                    .chain(mount_warning(name, &found))
+                    .collect(),
                 ..VolumeDone::default()
             },
             restored_bytes: packed.length,

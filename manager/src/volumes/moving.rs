@@ -63,6 +63,7 @@ impl Volumes {
             found.push(ends.measure(name, request).await?);
         }
         let bytes: u64 = found.iter().map(|it| it.bytes).sum();
+        let mounts = Vec::from_iter(found.iter().flat_map(|volume| volume.mounts.clone()));
         let (from, to) = (ends.source.hostname.clone(), ends.target.hostname.clone());
         let driven = self.begin(new_operation(plan, request.max_stop)?).await?;
         let operation = &driven.operation;
@@ -100,7 +101,15 @@ impl Volumes {
             seconds(driven.held_for()),
             operation.volumes.join(" ")
         );
-        Ok(VolumeDone::new(summary, services))
+        let warning = |mount| {
+            format!(
+                "{to} has a copy of the files that are mounted at {mount} on {from}, but no such mount"
+            )
+        };
+        Ok(VolumeDone {
+            warnings: mounts.into_iter().map(warning).collect(),
+            ..VolumeDone::new(summary, services)
+        })
     }
 }
 

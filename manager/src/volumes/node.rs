@@ -2,7 +2,7 @@
 
 use std::io;
 
-use swarmlet_core::model::{ErrorKind, NodeId, Operation, Task};
+use swarmlet_core::model::{ErrorKind, NodeId, Operation, OperationKind, Task};
 use swarmlet_core::operations::hostname;
 use swarmlet_core::state::State;
 use swarmlet_proto::bulk::{self, Link};
@@ -79,6 +79,17 @@ pub(super) fn has_room(disk: &v1::VolumeReply, bytes: u64) -> bool {
     disk.free_bytes >= bytes.saturating_add(RESERVE_BYTES)
 }
 
+/// The warning for the backup of a volume with a mount inside.
+pub(super) fn mount_warning(name: &str, found: &v1::VolumeReply) -> Option<String> {
+    (!found.mounts.is_empty()).then(|| {
+        format!(
+            "volume {name} cannot be restored as a whole while something is mounted inside it, at {}: give that storage its \
+             own volume or bind mount",
+            found.mounts.join(", ")
+        )
+    })
+}
+
 /// Names the node in an error of its link.
 pub(super) fn blame(hostname: &str, error: &io::Error) -> VolumeError {
     if bulk::is_broken(error) {
@@ -115,6 +126,8 @@ pub(super) fn recorded(state: &State, volume: &str, kind: Kind) -> v1::VolumeReq
 pub(super) fn staged(operation: &Operation, volume: &str, kind: Kind) -> v1::VolumeRequest {
     v1::VolumeRequest {
         operation: operation.id.to_string(),
+        replaces: matches!(operation.kind, OperationKind::Restore | OperationKind::Move),
+        keeps_replaced: operation.kept_as.is_some(),
         ..any_copy(volume, kind)
     }
 }

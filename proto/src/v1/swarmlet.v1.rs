@@ -6721,6 +6721,11 @@ pub struct VolumeRequest {
     /// For `unpack`: directories that must get files if the volume has some there. Version 0.3.0 ignores them.
     #[prost(string, repeated, tag = "24")]
     pub inner_paths: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// For `stage`: whether `install` follows, and whether `tidy` then keeps the replaced data. Version 0.5.0 ignores both.
+    #[prost(bool, tag = "25")]
+    pub replaces: bool,
+    #[prost(bool, tag = "26")]
+    pub keeps_replaced: bool,
     /// The values are not stored, and a node refuses one that it does not know.
     #[prost(
         oneof = "volume_request::Kind",
@@ -6897,6 +6902,9 @@ pub struct VolumeReply {
     /// After `restore_path`: nothing has changed, because the path has hard links to files below this one.
     #[prost(bytes = "vec", optional, tag = "631")]
     pub linked: ::core::option::Option<::prost::alloc::vec::Vec<u8>>,
+    /// After `measure`, `observe` and `survey`: the mount points inside the volume.
+    #[prost(string, repeated, tag = "700")]
+    pub mounts: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]

@@ -18,6 +18,7 @@ use super::{Volumes, counted, directory};
 use crate::bulk::blocking;
 use crate::bulk::disk::{spare_bytes, temporary};
 use crate::bulk::open_volume::OpenVolume;
+use crate::runtime::volume::inner_mounts;
 
 /// A live backup between its requests.
 pub(super) struct LiveBackup {
@@ -49,7 +50,10 @@ impl Volumes {
             let report = pass
                 .survey(&volume.path(), listing.as_ref())
                 .map_err(io::Error::other)?;
-            let reply = reply(&report, listing.as_ref().map_or(0, Listing::weight));
+            let mut reply = reply(&report, listing.as_ref().map_or(0, Listing::weight));
+            if !volume.is_mounted {
+                reply.mounts = inner_mounts(&volume.place)?;
+            }
             Ok((
                 LiveBackup {
                     survey: report,

@@ -26,7 +26,7 @@ use swarmlet_core::model::{MountKind, ReportedVolume, Task, VolumeDriver};
 
 use super::{Answer, CALL_DEADLINE, DockerRuntime, label};
 use crate::runtime::placeholder::expand_mount;
-use crate::runtime::volume::{HostVolume, HostVolumes, read_stamp};
+use crate::runtime::volume::{HostVolume, HostVolumes, check_own_files, read_stamp};
 use crate::runtime::{RuntimeError, Scope};
 
 /// The label with the identity.
@@ -109,8 +109,12 @@ impl DockerRuntime {
         identity: &str,
     ) -> Result<(), RuntimeError> {
         let found = self.inspect_named(name).await?;
-        if found.is_none_or(|volume| volume.reported.identity != identity) {
+        let Some(volume) = found.filter(|volume| volume.reported.identity == identity) else {
             return Ok(());
+        };
+        if let Some(directory) = volume.directory {
+            let checked = off_thread(move || check_own_files(&directory)).await?;
+            checked.map_err(|error| RuntimeError::Refused(error.to_string()))?;
         }
         self.release(name).await?;
         let client = self.client(CALL_DEADLINE)?;

@@ -305,7 +305,7 @@ fn short(bytes: &[u8]) -> Digest {
 }
 
 /// The path of an open file. No container can redirect it with a link.
-pub(super) fn inside(file: &File) -> PathBuf {
+pub(crate) fn inside(file: &File) -> PathBuf {
     format!("/proc/self/fd/{}", file.as_raw_fd()).into()
 }
 
@@ -323,7 +323,7 @@ pub(super) fn subdirectory(parent: &File, name: &str) -> io::Result<Option<File>
     Ok(found)
 }
 
-pub(super) fn open_directory(path: &Path) -> io::Result<Option<File>> {
+pub(crate) fn open_directory(path: &Path) -> io::Result<Option<File>> {
     let flags = OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
     match rustix::fs::open(path, flags, Mode::empty()) {
         Err(Errno::NOENT | Errno::NOTDIR | Errno::LOOP) => Ok(None),

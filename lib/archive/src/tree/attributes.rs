@@ -1,6 +1,7 @@
 //! Reads and sets the owner, mode, time and extended attributes of an open file.
 
-use std::os::fd::{AsRawFd, BorrowedFd};
+use std::fs::File;
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
 
 use rustix::fs::{
     self, AtFlags, CWD, Gid, Mode, Timespec, Timestamps, UTIME_OMIT, Uid, XattrFlags,
@@ -8,6 +9,7 @@ use rustix::fs::{
 use rustix::io::Errno;
 
 use super::entry::{Attributes, Properties};
+use super::pack::properties;
 use super::{Error, failed};
 
 /// The limit of Linux for one value, and for the list of names.
@@ -124,6 +126,17 @@ impl Handle<'_> {
             .map(<[u8]>::to_vec)
             .collect())
     }
+}
+
+/// Gives one directory the owner, mode, time and extended attributes of another.
+pub fn copy_rights(from: &File, to: &File) -> Result<(), Error> {
+    let attributes = Handle::Open(from.as_fd()).attributes();
+    let properties = Properties {
+        attributes: attributes.map_err(failed("read the extended attributes of", b""))?,
+        ..properties(&from.metadata().map_err(failed("read", b""))?)
+    };
+    clear(to.as_fd()).map_err(failed("set the extended attributes of", b""))?;
+    Handle::Open(to.as_fd()).set(&properties, b"")
 }
 
 /// Removes the attributes of an open file that an archive would contain.

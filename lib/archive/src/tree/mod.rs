@@ -53,6 +53,7 @@ use std::io;
 use std::os::unix::ffi::OsStrExt;
 use std::path::PathBuf;
 
+pub use attributes::copy_rights;
 pub use listing::Listing;
 pub use live::{LivePass, LiveReport, SomePaths};
 pub use merge::Merged;
@@ -61,6 +62,9 @@ pub use pack::pack;
 pub use put_back::{Existing, is_occupied};
 pub use select::{PathError, Selection, Selector};
 pub use unpack::unpack;
+
+/// Begins the names in the top directory that [`pack`] leaves out. A restore keeps its data there until it ends.
+pub const STAGING_PREFIX: &str = ".swarmlet-staging-";
 
 /// Each level of a tree needs a descriptor and some stack. A path of 4096 bytes with usual names has fewer levels.
 const MAX_DEPTH: usize = 512;

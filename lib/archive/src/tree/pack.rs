@@ -21,7 +21,10 @@ use super::file_data::FileReader;
 use super::listing::{Listing, Notes, Seen, Settled, Stamp};
 use super::live::{Purpose, Watch, current_metadata};
 use super::moved::APPENDICES;
-use super::{BUFFER_BYTES, Error, MAX_DEPTH, Packed, Source, Totals, encode, failed, holes, shown};
+use super::{
+    BUFFER_BYTES, Error, MAX_DEPTH, Packed, STAGING_PREFIX, Source, Totals, encode, failed, holes,
+    shown,
+};
 
 /// Writes `directory` to `output`, which needs no buffer, and flushes it. With `since`, the stream has only the changes
 /// and deletions after that pass, and must be unpacked over the result of that pass.
@@ -116,7 +119,8 @@ impl Packer<'_> {
         metadata: &Metadata,
         earlier: Option<&Seen>,
     ) -> Result<Box<[Seen]>, Error> {
-        let names = self.enter(directory, metadata, earlier)?;
+        let mut names = self.enter(directory, metadata, earlier)?;
+        names.retain(|name| !(self.path.is_empty() && name.starts_with(STAGING_PREFIX.as_bytes())));
         let length = self.path.len();
         // Deletions come first, so that the receiver never needs space for both versions of a renamed file.
         for gone in earlier.iter().flat_map(|earlier| &earlier.children) {
@@ -454,7 +458,7 @@ fn names(directory: &File) -> Result<Vec<Box<[u8]>>, Errno> {
     Ok(names)
 }
 
-fn properties(metadata: &Metadata) -> Properties {
+pub(super) fn properties(metadata: &Metadata) -> Properties {
     Properties {
         mode: metadata.mode() & 0o7777,
         uid: metadata.uid(),
