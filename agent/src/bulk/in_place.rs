@@ -17,7 +17,7 @@ use std::io;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, symlink};
 use std::path::{Path, PathBuf};
 
-use swarmlet_archive::tree::{STAGING_PREFIX, copy_rights};
+use swarmlet_archive::tree::{STAGING_PREFIX, Totals, copy_rights, unpack_counted};
 use swarmlet_removal::{MountPoints, remove_tree};
 
 use super::disk::usage;
@@ -98,10 +98,30 @@ impl InPlace {
         self.part("old")?.ok_or_else(|| self.missing())
     }
 
-    /// Records how many files the operation has staged.
+    /// Applies a stream. What another program deletes meanwhile is not in the count, so the installation notices it.
+    pub(super) fn unpack(&self, stream: impl io::Read) -> io::Result<Totals> {
+        let incoming = self.incoming()?;
+        let (totals, growth) =
+            unpack_counted(stream, &inside(&incoming)).map_err(io::Error::other)?;
+        self.record(self.expected_files()?.saturating_add_signed(growth))?;
+        Ok(totals)
+    }
+
+    /// Takes the staged files as complete.
     pub(super) fn count(&self) -> io::Result<()> {
+        self.record(self.staged_files()?)
+    }
+
+    fn expected_files(&self) -> io::Result<u64> {
+        match fs::read_to_string(self.staging.join(COUNT)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(0),
+            text => text?.parse().map_err(io::Error::other),
+        }
+    }
+
+    fn record(&self, files: u64) -> io::Result<()> {
         let path = self.staging.join(COUNT);
-        fs::write(&path, self.staged_files()?)?;
+        fs::write(&path, files.to_string())?;
         File::open(path)?.sync_all()?;
         File::open(&self.staging)?.sync_all()
     }
@@ -153,8 +173,7 @@ impl InPlace {
     }
 
     fn begin(&self, volume: &File) -> io::Result<()> {
-        let counted = fs::read_to_string(self.staging.join(COUNT));
-        if self.staged_files()? != counted.unwrap_or_else(|_| "0".to_owned()) {
+        if self.staged_files()? != self.expected_files()? {
             return Err(io::Error::other(format!(
                 "a program has added or deleted files in {:?}: scale its service to 0, and try again",
                 self.hidden
@@ -168,8 +187,8 @@ impl InPlace {
         File::open(&self.staging)?.sync_all()
     }
 
-    fn staged_files(&self) -> io::Result<String> {
-        Ok(usage(inside(&self.incoming()?))?.files.to_string())
+    fn staged_files(&self) -> io::Result<u64> {
+        Ok(usage(inside(&self.incoming()?))?.files)
     }
 
     /// Moves all entries but the hidden directory, durably.

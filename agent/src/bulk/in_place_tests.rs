@@ -1,5 +1,6 @@
 use std::os::unix::fs::PermissionsExt;
 
+use swarmlet_archive::tree;
 use swarmlet_test_support::isolated::{isolated, run};
 
 use super::*;
@@ -93,6 +94,38 @@ fn staged_data_that_a_container_has_changed_is_not_installed() {
         staged.clear().unwrap();
         assert_eq!(describe(&staged.volume), "old old - 750");
         assert_eq!(outside.join("c").exists(), is_link);
+    }
+}
+
+#[test]
+fn a_file_that_is_deleted_during_the_unpacking_is_missed() {
+    struct Cleaner(Option<PathBuf>);
+    impl io::Read for Cleaner {
+        fn read(&mut self, _: &mut [u8]) -> io::Result<usize> {
+            self.0.take().map_or(Ok(()), fs::remove_file).map(|()| 0)
+        }
+    }
+    for is_cleaned in [false, true] {
+        let root = tempfile::tempdir().unwrap();
+        let (staged, source) = (staged(root.path()), root.path().join("source"));
+        // A directory replaces the staged `b`, and a file the staged `c`.
+        fs::create_dir_all(source.join("b")).unwrap();
+        for name in ["a", "b/inner", "c"] {
+            fs::write(source.join(name), "newer").unwrap();
+        }
+        let mut stream = Vec::new();
+        tree::pack(&source, tree::Source::Stopped, None, &mut stream).unwrap();
+        let cleaner = Cleaner(is_cleaned.then(|| staged.hidden.join("new/a")));
+        staged
+            .unpack(io::Read::chain(&stream[..], cleaner))
+            .unwrap();
+        assert_eq!(staged.install().is_err(), is_cleaned);
+        let expected = if is_cleaned {
+            "old old -"
+        } else {
+            "newer - newer"
+        };
+        assert!(describe(&staged.volume).starts_with(expected));
     }
 }
 

@@ -16,6 +16,7 @@ use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 
+use swarmlet_archive::tree;
 use swarmlet_removal::remove_tree;
 
 use super::in_place::{InPlace, has_own_disk};
@@ -49,11 +50,12 @@ impl Staging {
         }
     }
 
-    /// Changes that directory.
-    pub(super) fn write<T>(&self, write: impl FnOnce(&Path) -> io::Result<T>) -> io::Result<T> {
-        let written = self.read(write)?;
-        InPlace::open(&self.0)?.map_or(Ok(()), |staged| staged.count())?;
-        Ok(written)
+    /// Applies a stream to that directory.
+    pub(super) fn unpack(&self, stream: impl io::Read) -> io::Result<tree::Totals> {
+        match InPlace::open(&self.0)? {
+            Some(staged) => staged.unpack(stream),
+            None => tree::unpack(stream, &self.incoming()).map_err(io::Error::other),
+        }
     }
 
     fn incoming(&self) -> PathBuf {
@@ -117,8 +119,9 @@ impl Staging {
 
     /// Takes the directory of another volume as the incoming data, and leaves an empty one there.
     pub(super) fn take(&self, scratch: &Path) -> io::Result<()> {
-        if self.is_in_place()? {
-            self.write(|incoming| copy(scratch, incoming))?;
+        if let Some(staged) = InPlace::open(&self.0)? {
+            self.read(|incoming| copy(scratch, incoming))?;
+            staged.count()?;
             remove_tree(scratch)?;
             return fs::create_dir(scratch);
         }

@@ -110,9 +110,7 @@ impl Volumes {
             Kind::Unspool(_) => self.unspool(link).await.map(of_length),
             Kind::Unpack(_) => {
                 let staged = self.staging(&request).await?.ok_or_else(unstaged)?.1;
-                let unpacked = link.input.read_with(move |body| {
-                    staged.write(|incoming| tree::unpack(body, incoming).map_err(io::Error::other))
-                });
+                let unpacked = link.input.read_with(move |body| staged.unpack(body));
                 let totals = unpacked.await?;
                 self.check_complete(&request).await?;
                 Ok(counted(totals))

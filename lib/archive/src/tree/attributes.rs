@@ -151,7 +151,7 @@ pub(super) fn clear(fd: BorrowedFd<'_>) -> Result<(), Errno> {
     Ok(())
 }
 
-fn in_proc(fd: BorrowedFd<'_>) -> String {
+pub(super) fn in_proc(fd: BorrowedFd<'_>) -> String {
     format!("/proc/self/fd/{}", fd.as_raw_fd())
 }
 

@@ -61,7 +61,7 @@ pub use moved::FileSet;
 pub use pack::pack;
 pub use put_back::{Existing, is_occupied};
 pub use select::{PathError, Selection, Selector};
-pub use unpack::unpack;
+pub use unpack::{unpack, unpack_counted};
 
 /// Begins the names in the top directory that [`pack`] leaves out. A restore keeps its data there until it ends.
 pub const STAGING_PREFIX: &str = ".swarmlet-staging-";

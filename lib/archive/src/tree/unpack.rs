@@ -1,10 +1,12 @@
 //! Applies the entries of a stream to a directory.
 
 use std::collections::BTreeMap;
+use std::ffi::OsStr;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read};
 use std::ops::Range;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
@@ -24,22 +26,33 @@ type Input<'a> = BufReader<&'a mut dyn Read>;
 /// Applies a stream of [`pack`](super::pack) or of GNU tar to `directory`, which must exist. Reads `input` to its end,
 /// so a sealed backup has been verified on success, and each pass needs a separate stream. The files are then on the disk.
 pub fn unpack(mut input: impl Read, directory: &Path) -> Result<Totals, Error> {
-    unpack_from(&mut input, directory)
+    Ok(unpack_from(&mut input, directory, None)?.0)
+}
+
+/// Like [`unpack`], for a directory that others can change. Also returns by how much the stream has changed the number of
+/// entries other than directories.
+pub fn unpack_counted(mut input: impl Read, directory: &Path) -> Result<(Totals, i64), Error> {
+    unpack_from(&mut input, directory, Some(0))
 }
 
 /// Not generic, so that it is compiled once, with this crate's optimisation.
-fn unpack_from(input: &mut dyn Read, directory: &Path) -> Result<Totals, Error> {
+fn unpack_from(
+    input: &mut dyn Read,
+    directory: &Path,
+    growth: Option<i64>,
+) -> Result<(Totals, i64), Error> {
     let mut unpacker = Unpacker {
         input: BufReader::with_capacity(BUFFER_BYTES, input),
         target: Target::open(directory)?,
         directories: BTreeMap::new(),
         totals: Totals::default(),
+        growth,
     };
     while let Some(entry) = decode::entry(&mut unpacker.input)? {
         unpacker.apply(entry)?;
     }
     unpacker.target.finish(unpacker.directories.iter())?;
-    Ok(unpacker.totals)
+    Ok((unpacker.totals, unpacker.growth.unwrap_or(0)))
 }
 
 struct Unpacker<'a> {
@@ -48,6 +61,8 @@ struct Unpacker<'a> {
     /// These are set at the end: a new file changes the time of its directory, and inherits its default ACL.
     directories: BTreeMap<Inside, Properties>,
     totals: Totals,
+    /// `None` saves a system call for each entry.
+    growth: Option<i64>,
 }
 
 impl Unpacker<'_> {
@@ -66,6 +81,11 @@ impl Unpacker<'_> {
         }
         let parent = self.target.parent(&inside)?;
         self.totals.bytes = self.totals.bytes.saturating_add(stored(entry.extents()));
+        if let Some(growth) = &mut self.growth {
+            let is_directory = matches!(entry.kind, Kind::Directory);
+            *growth += i64::from(!is_directory && !matches!(entry.kind, Kind::Deleted));
+            *growth -= replaced_files(parent, name, is_directory);
+        }
         match &entry.kind {
             Kind::Directory => {
                 prepare_directory(parent, name).map_err(failed("create", path))?;
@@ -133,6 +153,27 @@ pub(super) fn create(
         }
     }
     Ok(None)
+}
+
+/// The number of entries other than directories that a new entry with this name removes.
+fn replaced_files(parent: BorrowedFd<'_>, name: &[u8], keeps_directory: bool) -> i64 {
+    let top = Path::new(&attributes::in_proc(parent)).join(OsStr::from_bytes(name));
+    match top.symlink_metadata() {
+        Ok(found) if !found.is_dir() => return 1,
+        Ok(_) if !keeps_directory => {}
+        _ => return 0,
+    }
+    let (mut files, mut directories) = (0, vec![top]);
+    while let Some(directory) = directories.pop() {
+        for entry in directory.read_dir().into_iter().flatten().flatten() {
+            if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
+                directories.push(entry.path());
+            } else {
+                files += 1;
+            }
+        }
+    }
+    files
 }
 
 /// Leaves a writable directory without attributes. An existing one keeps its files.
