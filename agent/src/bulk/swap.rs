@@ -185,6 +185,8 @@ fn rename(from: &Path, to: &Path) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
+    use swarmlet_test_support::isolated::{isolated, run};
+
     use super::*;
 
     /// A volume with the file `old`, and staged data with the file `new`, after so many renames of an installation.
@@ -236,5 +238,24 @@ mod tests {
                 assert_eq!(names(&volume), [expected]);
             }
         }
+    }
+
+    /// Version 0.5.0 moved a mount away with the replaced data, and then failed to delete its mount point.
+    #[test]
+    fn as_root_a_mount_in_old_trash_keeps_its_files() {
+        isolated(|| {
+            let root = tempfile::tempdir().unwrap();
+            let staging = Staging(root.path().to_owned());
+            let disk = staging.0.join("trash/old/disk");
+            fs::create_dir_all(&disk).unwrap();
+            run(&format!("mount -t tmpfs none {}", disk.display()));
+            fs::write(disk.join("photo"), "").unwrap();
+            let error = staging.clear().unwrap_err();
+            assert_eq!(error.kind(), io::ErrorKind::ResourceBusy);
+            assert_eq!(names(&disk), ["photo"]);
+            run(&format!("umount {}", disk.display()));
+            staging.clear().unwrap();
+            assert!(names(&staging.0).is_empty());
+        });
     }
 }
