@@ -3,7 +3,7 @@
 //! A registry does not say which volumes an image declares, so nodes report them with each container. The warning
 //! about them is therefore part of the verdict, and a plan has it only for an image that some task already runs.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::inner_volumes::InnerVolume;
@@ -23,27 +23,24 @@ const PER_SLOT: &str = "-{{.Task.Slot}}";
 /// volume has no database. Other volumes may have an unknown one, such as `SQLite`.
 #[must_use]
 pub fn two_writers(spec: &ServiceSpec) -> Option<String> {
-    let method = |mount: &Mount| {
-        spec.backup_marks()
-            .find_map(|(source, method)| (source == mount.source).then_some(method))
+    let (what, setting) = match overlap(spec, &spec.update, "update") {
+        Some(setting) => ("an update", setting),
+        None => ("a rollback", overlap(spec, &spec.rollback, "rollback")?),
     };
+    let (databases, methods) = (spec.databases(), BTreeMap::from_iter(spec.backup_marks()));
+    let method = |mount: &Mount| methods.get(mount.source.as_str());
     let database = spec.exclusive_mounts().find(|mount| {
-        spec.database_in(&mount.source).is_some()
+        databases.contains_key(mount.source.as_str())
             || matches!(method(mount), Some(BackupMethod::Dump(_)))
     });
     let unknown = spec
         .exclusive_mounts()
-        .find(|mount| method(mount) != Some(BackupMethod::Live));
+        .find(|mount| method(mount) != Some(&BackupMethod::Live));
     let data = database.or(unknown)?.describe();
     let risk = if database.is_some() {
         ", which destroys a database.\nUnless the program allows two writers"
     } else {
         ". That is safe for separate files, such as uploads.\nIf the program keeps a database there, or needs to be the only writer"
-    };
-    let updates = overlap(spec, &spec.update, "update");
-    let (what, setting) = match updates {
-        Some(setting) => ("an update", setting),
-        None => ("a rollback", overlap(spec, &spec.rollback, "rollback")?),
     };
     Some(format!(
         "during {what} of service {}, the old and the new task both write to {}{risk}, remove {setting}, or mount the \

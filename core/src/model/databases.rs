@@ -1,5 +1,7 @@
 //! Recognises the mounts that hold the data of a known database. Its files must not be copied or replaced while it runs.
 
+use std::collections::BTreeMap;
+
 use super::backup_mark::{BackupMethod, Dump};
 use super::container::ContainerSpec;
 use super::mount::Mount;
@@ -80,44 +82,74 @@ impl Database {
     }
 }
 
+/// A directory in which a container may keep a database.
+struct DataDirectory<'a> {
+    database: Database,
+    path: &'a str,
+    /// The innermost mount at or above it.
+    mount: Option<&'a Mount>,
+}
+
+impl DataDirectory<'_> {
+    fn uses(&self, mount: &Mount) -> bool {
+        let is_export = |below: &str| ["backup", "dump"].iter().any(|word| below.contains(word));
+        // A mount of `/var/lib` says nothing about the program.
+        let is_vague = || {
+            path_below(&mount.target, "/var/lib").is_some()
+                || path_below(&mount.target, "/usr/share").is_some()
+                || mount.target.trim_end_matches('/') == "/home"
+        };
+        (self.mount == Some(mount) && !is_vague())
+            || path_below(self.path, &mount.target).is_some_and(|below| !is_export(below))
+    }
+}
+
 impl ContainerSpec {
     /// The database that keeps its files in one of the container's mounts.
     #[must_use]
     pub fn database_in(&self, mount: &Mount) -> Option<Database> {
+        self.database_finder()(mount)
+    }
+
+    /// As [`database_in`](Self::database_in), for many mounts: it reads the container only once.
+    pub(crate) fn database_finder(&self) -> impl Fn(&Mount) -> Option<Database> {
         let image = self
             .image
             .parse::<ImageReference>()
             .map(|image| image.path().to_string())
             .unwrap_or_default();
         let image = image.rsplit('/').next().unwrap_or_default();
-        let has = |directory: &str| {
-            let above = self
-                .mounts
-                .iter()
-                .filter(|other| path_below(&other.target, directory).is_some());
-            let is_export =
-                |below: &str| ["backup", "dump"].iter().any(|word| below.contains(word));
-            // A mount of `/var/lib` says nothing about the program.
-            let is_vague = path_below(&mount.target, "/var/lib").is_some()
-                || path_below(&mount.target, "/usr/share").is_some()
-                || mount.target.trim_end_matches('/') == "/home";
-            (above.max_by_key(|other| other.target.len()) == Some(mount) && !is_vague)
-                || path_below(directory, &mount.target).is_some_and(|below| !is_export(below))
-        };
-        let found = KNOWN.into_iter().find(|database| {
-            let chosen = self
-                .env
-                .iter()
-                .filter_map(|entry| entry.strip_prefix(database.variable?)?.strip_prefix('='));
-            let of_image = database.images.contains(&image).then_some("/data");
-            let mut directories = chosen
+        let mut directories = Vec::new();
+        for known in KNOWN {
+            // The last value of a variable counts.
+            let mut variables = self.env.iter().rev();
+            let chosen =
+                variables.find_map(|entry| entry.strip_prefix(known.variable?)?.strip_prefix('='));
+            let of_image = known.images.contains(&image).then_some("/data");
+            let paths = chosen
+                .into_iter()
                 .chain(of_image)
-                .chain(database.directories.iter().copied());
-            directories.any(|directory| directory.starts_with('/') && has(directory))
-        })?;
-        let is_mysql =
-            found.pair == Some("mariadb") && (image.contains("mysql") || image.contains("percona"));
-        Some(if is_mysql { MYSQL } else { found })
+                .chain(known.directories.iter().copied());
+            let is_mysql = known.pair == Some("mariadb")
+                && (image.contains("mysql") || image.contains("percona"));
+            directories.extend(paths.filter(|path| path.starts_with('/')).map(|path| {
+                let above = self
+                    .mounts
+                    .iter()
+                    .filter(|mount| path_below(&mount.target, path).is_some());
+                DataDirectory {
+                    database: if is_mysql { MYSQL } else { known },
+                    path,
+                    mount: above.max_by_key(|mount| mount.target.len()),
+                }
+            }));
+        }
+        move |mount| {
+            directories
+                .iter()
+                .find(|directory| directory.uses(mount))
+                .map(|directory| directory.database)
+        }
     }
 }
 
@@ -125,23 +157,41 @@ impl ServiceSpec {
     /// The database in the mounts with this source.
     #[must_use]
     pub fn database_in(&self, source: &str) -> Option<Database> {
-        let by_path = self.task.containers.iter().find_map(|container| {
-            let mut mounts = container
-                .mounts
-                .iter()
-                .filter(|mount| mount.source == source);
-            mounts.find_map(|mount| container.database_in(mount))
-        });
-        let by_mark = self
-            .backup_marks()
-            .find_map(|(marked, method)| match method {
-                BackupMethod::Dump(dump) if marked == source => KNOWN
+        self.databases().remove(source)
+    }
+
+    /// The databases by the sources of their mounts. A path says more than a mark, and that more than a primary check.
+    #[must_use]
+    pub fn databases(&self) -> BTreeMap<&str, Database> {
+        let mut found = BTreeMap::new();
+        for container in self
+            .task
+            .containers
+            .iter()
+            .filter(|container| !container.mounts.is_empty())
+        {
+            let database_in = container.database_finder();
+            for mount in &container.mounts {
+                if let Some(database) = database_in(mount) {
+                    found.entry(mount.source.as_str()).or_insert(database);
+                }
+            }
+        }
+        for (source, method) in self.backup_marks() {
+            if let BackupMethod::Dump(dump) = method
+                && let Some(database) = KNOWN
                     .into_iter()
-                    .find(|database| database.pair == Some(&dump.command)),
-                _ => None,
-            });
-        let is_member = self.has_primary() && self.slot_sources().any(|own| own == source);
-        by_path.or(by_mark).or(is_member.then_some(UNNAMED))
+                    .find(|database| database.pair == Some(&dump.command))
+            {
+                found.entry(source).or_insert(database);
+            }
+        }
+        if self.has_primary() {
+            for source in self.slot_sources() {
+                found.entry(source).or_insert(UNNAMED);
+            }
+        }
+        found
     }
 }
 
