@@ -1,7 +1,7 @@
 //! Chooses the slots to remove when a service is scaled down.
 //!
-//! Slots that do not serve are removed first, then those that may only run between two failures of an update. The
-//! others are removed one by one, from the fullest group of each
+//! Slots without a running task are removed first, then those whose task gets no traffic, then those that may only run
+//! between two failures of an update. The others are removed one by one, from the fullest group of each
 //! placement preference, and within the group from the node with the most tasks of the service. Among equals, the
 //! highest number is removed. An even distribution therefore stays even. A service with the strategy `binpack`
 //! instead removes tasks from the node that has the fewest. The slot of a primary is removed last.
@@ -29,11 +29,9 @@ pub(super) fn slots(
     let placement = &service.spec.task.placement;
     let is_doubtful = |task: &Task| {
         let may_fail = service.is_held() || (service.is_updating() && task.restart.failures > 0);
-        (may_fail && !slot::is_steady(service, task, now))
-            || (service.spec.has_primary()
-                && (!task.is_healthy() || service.primary.is_copying(task)))
+        may_fail && !slot::is_steady(service, task, now)
     };
-    let mut doubtful = Vec::new();
+    let (mut idle, mut doubtful) = (Vec::new(), Vec::new());
     let mut root = Group::default();
     let occupied = || slots.iter().filter(|(_, slot)| slot.is_occupied());
     let primary = primary::reachable(state, &service.primary).map(|task| task.slot);
@@ -42,6 +40,9 @@ pub(super) fn slots(
         let task = slot.serving(state);
         let node = task.and_then(|task| task.node.as_ref());
         match node.and_then(|id| state.node(id)) {
+            Some(_) if task.is_some_and(|task| gets_no_traffic(service, task, now)) => {
+                idle.push(number)
+            }
             Some(_) if task.is_some_and(is_doubtful) => doubtful.push(number),
             Some(node) => {
                 let mut path = scheduler::path(placement, node);
@@ -58,7 +59,7 @@ pub(super) fn slots(
         gone.pop_first();
     }
     let missing = count - gone.len();
-    gone.extend(doubtful.into_iter().rev().take(missing));
+    gone.extend(doubtful.into_iter().chain(idle).rev().take(missing));
     root.arrange(placement.strategy());
     while gone.len() < count {
         let Some(number) = root.take(placement.strategy()) else {
@@ -67,6 +68,17 @@ pub(super) fn slots(
         gone.insert(number);
     }
     gone
+}
+
+/// Whether the balancers spare a running task, or it is a member that could not become the primary.
+fn gets_no_traffic(service: &Service, task: &Task, now: Timestamp) -> bool {
+    let is_closed = task.answering_targets().next().is_none() && !task.closed_ports(now).is_empty();
+    let is_avoided = service
+        .failed_requests
+        .avoided
+        .iter()
+        .any(|avoided| avoided.task == task.id);
+    !task.is_healthy() || is_closed || is_avoided || service.primary.is_copying(task)
 }
 
 /// Slots grouped by placement preferences. Nodes are the last level.

@@ -115,6 +115,43 @@ fn tasks_that_do_not_run_go_first() {
     assert_eq!(slots, [3, 4]);
 }
 
+#[test]
+fn tasks_that_get_no_traffic_go_first() {
+    for is_ejected in [true, false] {
+        let mut ng = spec("ng", 3);
+        ng.ports = vec![ingress(80, 80)];
+        let mut world = World::new(1);
+        world.create(1, ng);
+        world.settle();
+        world.run_all();
+        let first = world
+            .members()
+            .into_iter()
+            .find(|task| task.slot == 1)
+            .unwrap();
+        let mut status = crate::testing::observed(&first, TaskState::Running);
+        let mut container = crate::model::ContainerStatus::default().with_closed(if is_ejected {
+            &[]
+        } else {
+            &[80]
+        });
+        container.ejected = is_ejected;
+        status.container = Some(container);
+        world.ok(Command::ReportTask {
+            id: first.id,
+            by: first.node,
+            status: Box::new(status),
+        });
+        world.pass(Duration::from_secs(60));
+        world.scale(1, 1);
+        world.settle();
+        assert_eq!(
+            Vec::from_iter(world.members().iter().map(|task| task.slot)),
+            [2]
+        );
+    }
+}
+
 /// Tasks in slots 1, 2 and so on, on the given nodes.
 fn placed(ng: ServiceSpec, on: &[u8]) -> World {
     let mut world = World::new(3);
