@@ -198,6 +198,21 @@ impl Task {
 }
 
 impl Service {
+    /// What to do if no member is healthy. Scaling up is harmless at any time.
+    pub(crate) fn unhealthy_members_advice(&self) -> String {
+        let (name, logs) = (
+            &self.spec.name,
+            format!("read `swarmlet service logs {}`", self.spec.name),
+        );
+        match self.spec.mode.replicas() {
+            Some(1) => format!(
+                "a primary may accept no writes without a standby, so scale {name} up again if it had more members; \
+                 otherwise {logs}"
+            ),
+            _ => logs,
+        }
+    }
+
     /// Describes a [`Switchover`] that has failed.
     #[must_use]
     pub fn failed_takeover(&self) -> String {

@@ -35,7 +35,10 @@ pub(super) fn find(state: &State, service: &Service, now: Timestamp) -> Vec<Find
     }
     let is_down = condition.counts.is_down();
     let mut found = vec![Finding::unclear(DEGRADED, name)];
-    found.extend(is_down.then(|| Finding::unclear(DOWN, name)));
+    let has_no_healthy_member = word == Word::Unhealthy
+        && service.spec.has_primary()
+        && !tasks().any(|task| task.is_member() && task.is_healthy());
+    found.extend((is_down || has_no_healthy_member).then(|| Finding::unclear(DOWN, name)));
     let is_explained = failure.as_ref().is_some_and(|it| it.level == Warning);
     found.extend(failure);
     if is_explained {
@@ -50,6 +53,14 @@ pub(super) fn find(state: &State, service: &Service, now: Timestamp) -> Vec<Find
         one.text.insert_str(0, "no task runs for service ");
         let grace = if is_stuck || is_held { STUCK } else { STARTING };
         one = one.posted(DOWN, name, Some(since.after(grace)));
+    } else if has_no_healthy_member {
+        one.text.insert_str(0, "no member is healthy in service ");
+        one.remedy = service.unhealthy_members_advice();
+        // All members are unhealthy for a moment after a failover.
+        let since = since
+            .max(service.updated_at)
+            .max(service.primary.since.unwrap_or(since));
+        one = one.posted(DOWN, name, Some(since.after(STUCK))).outage();
     } else if is_stuck && !is_paused(word) && !matches!(word, Word::Failing | Word::NoPrimary) {
         one = one.posted(DEGRADED, name, Some(since.after(PARTLY)));
     }

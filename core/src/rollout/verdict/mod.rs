@@ -20,6 +20,7 @@
 //! | a port that answered before its update does not | the time in `orchestrator/kept_ports.rs` |
 //! | it publishes a port, and a task has exited with code 0 for good | all other tasks run or have ended |
 //! | it is `failing` at the end of an update or a deployment | the warm-up, see `requests.rs` |
+//! | it has a primary check, and a member turns unhealthy through a scale-down | [`UNHEALTHY`], see `primary/scale_down.rs` |
 //! | a change leaves it without a primary | a minute, see `primary.rs` |
 //! | no task starts | the progress deadline of its updates |
 //! | it waits for a service that fails, or does not exist | at once |
@@ -401,7 +402,13 @@ impl Case<'_> {
                 return None;
             }
         } else if let Some(task) = running.find(|task| !task.is_healthy()) {
-            let reason = format!("service {name}: task {} fails its checks", task.name());
+            let mut reason = format!("service {name}: task {} fails its checks", task.name());
+            if service.spec.has_primary() && !tally.newest.iter().any(|task| task.is_healthy()) {
+                reason += &format!(
+                    ", and no member is healthy: {}",
+                    service.unhealthy_members_advice()
+                );
+            }
             return is_over(UNHEALTHY).then(|| tally.failure(reason, Some(task)));
         }
         let limit = service.spec.update.progress_deadline();

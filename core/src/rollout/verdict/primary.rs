@@ -5,7 +5,9 @@
 
 use super::{Case, Report, Verdict};
 use crate::model::{Availability, Failure, NodeId, Service, Task, TaskState, Timestamp};
-use crate::primary::{REPORTS_ARRIVE, TAKEOVER_TIMEOUT, confirmed, is_restoring, vacancy_in};
+use crate::primary::{
+    REPORTS_ARRIVE, TAKEOVER_TIMEOUT, confirmed, is_restoring, is_watched, vacancy_in,
+};
 use crate::state::State;
 
 /// Judges a service once all services of a command have converged. `last_start` is when their last task started.
@@ -37,10 +39,12 @@ pub(super) fn judge(
 }
 
 impl Case<'_> {
-    /// Whether the claims may still be the results of an earlier check.
+    /// Whether the claims or the health of the members may still be the results of an earlier check.
     pub(super) fn awaits_claims(&self) -> bool {
         let service = self.tally.service;
-        service.spec.has_primary() && self.now < service.updated_at.after(REPORTS_ARRIVE)
+        service.spec.has_primary()
+            && (self.now < service.updated_at.after(REPORTS_ARRIVE)
+                || is_watched(self.state, service, self.now))
     }
 
     /// A warning if a healthy primary serves, and only members whose hosts are away are missing.

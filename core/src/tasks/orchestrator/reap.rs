@@ -8,7 +8,7 @@ use super::slot::Slot;
 use crate::command::Command;
 use crate::model::{ClusterSpec, NodeId, Service, Task};
 use crate::scheduler::{self, FAULTY};
-use crate::{removal, removal_order};
+use crate::{primary, removal, removal_order};
 
 /// Stops and deletes the tasks of a service that is being removed, and finally the service.
 pub(super) fn service(pass: &mut Pass<'_>, service: &Service) {
@@ -66,6 +66,8 @@ pub(super) fn past(pass: &mut Pass<'_>, service: &Service, slot: &Slot<'_>, kept
             *count += 1;
             counts = *count <= FAULTY;
         }
+        counts |=
+            primary::watched_until(pass.state, service, task).is_some_and(|end| pass.now < end);
         if position >= kept && !counts && !scheduler::is_abandoned_writer(pass.state, task) {
             delete(pass, task);
         }

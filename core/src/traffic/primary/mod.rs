@@ -12,8 +12,8 @@
 //! | does not answer its check | wait | continue until another task passes |
 //! | fails its check, ends, is told to stop, or loses its host | wait | are reset |
 //!
-//! `empty_volumes.rs` says how a lost member is rebuilt, `orchestrator/member_stops.rs` when a member may stop, and
-//! `hold.rs` when clients wait for a restore.
+//! `empty_volumes.rs` says how a lost member is rebuilt, `orchestrator/member_stops.rs` when a member may stop,
+//! `scale_down.rs` how long the others are then watched, and `hold.rs` when clients wait for a restore.
 //!
 //! # Invariants
 //!
@@ -37,6 +37,7 @@
 mod empty_volumes;
 mod hold;
 mod node_drain;
+mod scale_down;
 #[cfg(test)]
 mod tests;
 mod vacancy;
@@ -54,6 +55,7 @@ pub(crate) use empty_volumes::{other_copies_of, reason_not_to_place};
 pub(crate) use hold::is_restoring;
 pub use hold::{holds_clients, is_loading};
 pub use node_drain::{DrainProgress, drain_progress};
+pub(crate) use scale_down::{is_watched, watched_until};
 pub(crate) use vacancy::{Vacancy, vacancy, vacancy_in};
 
 /// How long the members get to choose a primary. Patroni and Sentinel need about 30 s with their defaults.
@@ -155,7 +157,12 @@ pub(crate) fn deadlines(state: &State) -> impl Iterator<Item = Timestamp> {
         let switchover = service.primary.switchover.iter();
         let takeover =
             switchover.filter_map(|wait| takeover_deadline(state, &service.primary, wait.since));
-        takeover.chain(empty_volumes::deadlines(state, service))
+        let watches = state
+            .tasks_of(&service.id)
+            .filter_map(|task| watched_until(state, service, task));
+        takeover
+            .chain(empty_volumes::deadlines(state, service))
+            .chain(watches)
     })
 }
 

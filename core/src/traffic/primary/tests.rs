@@ -18,7 +18,12 @@ impl Cluster {
     }
 
     fn with_volumes(names: &[&str]) -> Self {
+        Self::with(names, |_| {})
+    }
+
+    fn with(names: &[&str], edit: fn(&mut crate::model::ServiceSpec)) -> Self {
         let mut db = spec("db", 3);
+        edit(&mut db);
         db.ports = vec![ingress(5432, 5432)];
         db.task.containers[0].mounts = Vec::from_iter(names.iter().map(|name| Mount {
             target: format!("/{name}"),
@@ -327,6 +332,56 @@ fn scaling_down_keeps_the_primary() {
         3,
         "the other volumes are outdated"
     );
+}
+
+#[test]
+fn a_scale_down_fails_if_the_remaining_member_turns_unhealthy() {
+    for stays_healthy in [true, false] {
+        let mut cluster = Cluster::with(&["db"], |db| {
+            let health = db.task.containers[0]
+                .health
+                .insert(crate::model::HealthCheck {
+                    test: crate::model::HealthTest::Shell("true".to_owned()),
+                    timing: crate::model::HealthTiming::default(),
+                });
+            (health.timing.interval, health.timing.retries) =
+                (Some(Duration::from_secs(2)), Some(2));
+        });
+        cluster.0.scale(1, 1);
+        let goal = Goal {
+            aim: Aim::Tasks,
+            ..cluster.goal()
+        };
+        while cluster
+            .0
+            .state
+            .tasks()
+            .filter(|task| task.is_live())
+            .count()
+            > 1
+        {
+            assert_eq!(cluster.judge(1, &goal).verdict, Verdict::Open);
+            cluster.run(1);
+        }
+        cluster.run(5);
+        assert_eq!(cluster.judge(1, &goal).verdict, Verdict::Open);
+        cluster.eject(1, !stays_healthy);
+        cluster.run(10);
+        assert_eq!(
+            cluster.judge(1, &goal).verdict == Verdict::Converged,
+            stays_healthy
+        );
+        assert_eq!(cluster.0.state.tasks().count(), 1);
+        cluster.run(60);
+        let report = cluster.judge(1, &goal);
+        assert_eq!(report.failure().is_none(), stays_healthy, "{report:?}");
+        let found = findings::all(&cluster.0.state, cluster.0.now);
+        assert_eq!(
+            found.iter().any(|finding| finding.is_outage),
+            !stays_healthy
+        );
+        assert_eq!(cluster.notifications().is_empty(), stays_healthy);
+    }
 }
 
 #[test]
