@@ -223,6 +223,7 @@ mod tests {
             outdated_until: None,
             incomplete: None,
             is_partial_copy: false,
+            filled_at: None,
             last_backup,
         };
         let backup = LastBackup {

@@ -149,6 +149,7 @@ pub(crate) struct Inner {
     leaderless: Arc<AtomicBool>,
     features: &'static [Feature],
     resolve_image: Arc<OnceLock<ResolveImage>>,
+    admitting: Arc<tokio::sync::Mutex<()>>,
     /// Built once, because the daemon asks for them with each call.
     services: OnceLock<Routes>,
     stop: CancellationToken,
@@ -242,6 +243,7 @@ impl Manager {
             leaderless: Arc::default(),
             features,
             resolve_image: Arc::default(),
+            admitting: Arc::default(),
             services: OnceLock::new(),
             stop,
             tasks: Mutex::default(),
@@ -444,6 +446,7 @@ impl Manager {
             volatile: self.inner.volatile.clone(),
             features: self.inner.features,
             resolve_image: self.inner.resolve_image.clone(),
+            admitting: self.inner.admitting.clone(),
         }
     }
 

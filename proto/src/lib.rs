@@ -33,6 +33,7 @@ pub mod expelled;
 pub mod fixtures;
 pub mod format;
 pub mod identity;
+pub mod losses;
 pub mod node_removal;
 pub mod own_address;
 mod redacted;

@@ -136,6 +136,7 @@ pub static RPCS: &[Rpc] = &[
     row("Control/RemoveNetwork",            Managers,         Admin,  Changes, Leader),
     row("Control/RemoveNode",               Managers,         Admin,  Changes, Leader),
     row("Control/RemoveService",            Managers,         Admin,  Changes, Leader),
+    row("Control/AssessLosses",             Managers,         Admin,  Reads,   LeaderIfAny),
     row("Control/RemoveVolume",             Managers,         Admin,  Changes, Leader),
     row("Control/RemoveVolumeCopy",         Managers,         Admin,  Changes, Leader),
     row("Control/RenewCertificate",         Managers,         Admin,  Changes, Leader),

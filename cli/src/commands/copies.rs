@@ -1,17 +1,17 @@
-//! What commands know and say about the copies of volumes: `volume use`, `volume rm --node`, external volumes of a
-//! stack, and the data on nodes that go away.
+//! What commands know and say about the copies of volumes: `volume use`, `volume rm --node`, and external volumes of a
+//! stack.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::{Result, bail};
 use swarmlet_compose::{Stack, is_of};
-use swarmlet_core::model::{MountKind, Node, Task, Version, printable};
+use swarmlet_core::model::{MountKind, Node, Task, Version};
 use swarmlet_core::state::State;
-use swarmlet_core::{inner_volumes, volumes};
-use swarmlet_proto::v1;
+use swarmlet_proto::v1::{self, AssessedAction};
 use tokio::time::{Instant, sleep};
 
+use super::losses::{self, Losses};
 use crate::client::{Client, ClientError, call, read};
 use crate::waiting::Wait;
 
@@ -60,54 +60,14 @@ pub(super) async fn backup_advice(name: &str, client: &Client) -> Option<String>
     answer.ok()?.backup_advice
 }
 
-/// Names the volumes whose data has left the cluster with a removed node. The removal has succeeded in any case.
-pub(super) async fn tell_lost(node: &Node, client: &Client) {
-    let volumes = client.volumes(None).await.unwrap_or_default();
-    let replicated = volumes_of_members(&[], client).await.unwrap_or_default();
-    for volume in volumes
-        .iter()
-        .filter(|it| it.node == node.id && !it.is_per_node)
-    {
-        let (name, host) = (&volume.name, &node.description.hostname);
-        if replicated.contains(name) {
-            eprintln!(
-                "note: volume {name} was on {host}: its member starts elsewhere and copies the data once its service has a primary"
-            );
-            continue;
-        }
-        let advice = backup_advice(name, client).await.unwrap_or_else(|| {
-            format!("restore a backup with `swarmlet volume restore {name} FILE`")
-        });
-        eprintln!(
-            "warning: volume {name} was on {host}: to keep all its data, join that host again; if the host is lost, {advice}"
-        );
-    }
-}
-
-/// The volumes of members whose service has a task on a node that is not `leaving`, and so another copy of the data.
-async fn volumes_of_members(
-    leaving: &[&str],
+async fn assess_copy(
+    action: AssessedAction,
+    name: &str,
+    node: &str,
     client: &Client,
-) -> Result<BTreeSet<String>, ClientError> {
-    let mut volumes = BTreeSet::new();
-    for service in client
-        .services()
-        .await?
-        .iter()
-        .filter(|service| service.spec.has_standbys())
-    {
-        let tasks = client.tasks(service.id.as_str(), "").await?;
-        if tasks.iter().any(|task| {
-            task.is_live()
-                && task
-                    .node
-                    .iter()
-                    .any(|node| !leaving.contains(&node.as_str()))
-        }) {
-            volumes.extend(tasks.iter().flat_map(Task::volumes));
-        }
-    }
-    Ok(volumes)
+) -> Result<Losses, ClientError> {
+    let (node, _) = client.node(node).await?;
+    losses::assess(action, &[name, node.id.as_str()], client).await
 }
 
 fn request(name: &str, node: &str) -> v1::VolumeCopyRequest {
@@ -142,18 +102,16 @@ pub(super) async fn await_stopping(name: &str, client: &Client) -> Result<(), Cl
 /// `volume use`.
 pub(super) async fn choose(name: &str, node: &str, client: &Client) -> Result<()> {
     await_stopping(name, client).await?;
-    let before = state(client).await?;
+    let losses = assess_copy(AssessedAction::UseCopy, name, node, client).await?;
     let chosen = call(client.control().use_volume(request(name, node))).await?;
     super::warn(&chosen.warnings);
-    let node = before.nodes().find(|it| it.id.as_str() == chosen.node_id);
-    if let Some(warning) = node.and_then(|it| volumes::outdated_choice(&before, name, &it.id)) {
-        eprintln!("warning: {warning}");
-    }
+    losses.print("warning: ");
     Ok(())
 }
 
 /// Removes a copy, and waits until its node no longer has it.
 pub(super) async fn remove(name: &str, node: &str, client: &Client) -> Result<()> {
+    let losses = assess_copy(AssessedAction::RemoveCopy, name, node, client).await?;
     let asked = call(client.control().remove_volume_copy(request(name, node))).await?;
     let end = Instant::now() + REMOVAL_DEADLINE;
     let _wait = Wait::at_most(REMOVAL_DEADLINE, format!("{node} to remove volume {name}"));
@@ -169,7 +127,10 @@ pub(super) async fn remove(name: &str, node: &str, client: &Client) -> Result<()
         match list.removals.iter().find(|it| it.name == name) {
             // A manager without a leader may answer from before the request.
             _ if state.version().0 < asked.version => {}
-            None => return Ok(()),
+            None => {
+                losses.print("warning: ");
+                return Ok(());
+            }
             Some(it) if it.error.is_empty() => {}
             Some(it) => bail!("cannot remove volume {name} on {node}: {}", it.error),
         }
@@ -232,79 +193,4 @@ fn external(stack: &Stack) -> BTreeSet<String> {
         names.extend(foreign.map(|mount| mount.source.clone()));
     }
     names
-}
-
-/// What remains of a cluster when nodes go away.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Rest {
-    OtherNodes,
-    /// The nodes leave without a question, so it is too late to move their volumes.
-    OtherNodesAtOnce,
-    Nothing,
-}
-
-/// One line for each volume whose data is only on one of these nodes, and for each task there with data in no named
-/// volume, with the command that saves it.
-pub(super) async fn only_on(nodes: &[&str], rest: Rest, client: &Client) -> Result<Vec<String>> {
-    let state = match state(client).await {
-        // The first release has no records.
-        Err(ClientError::Unsupported(_)) => return Ok(Vec::new()),
-        state => state?,
-    };
-    let leaving = state
-        .nodes()
-        .filter(|node| nodes.contains(&node.id.as_str()));
-    let replicated = match rest {
-        Rest::OtherNodes | Rest::OtherNodesAtOnce => volumes_of_members(nodes, client).await?,
-        Rest::Nothing => BTreeSet::new(),
-    };
-    let mut lines = Vec::new();
-    for node in leaving {
-        lines.extend(warnings(&state, node, rest, &replicated));
-        let tasks = client.tasks("", node.id.as_str()).await?;
-        lines.extend(tasks.iter().flat_map(|task| unnamed_data(task, node)));
-    }
-    Ok(lines)
-}
-
-pub(super) fn unnamed_data(task: &Task, node: &Node) -> Vec<String> {
-    let (name, host) = (task.name(), &node.description.hostname);
-    let lost = inner_volumes::unnamed_paths(task, node).into_iter().map(|path| {
-        let path = printable(path);
-        format!(
-            "WARNING: task {name} keeps {path} outside a named volume, so a task on another node starts without that \
-             data: mount a named volume there; to save the data while the container exists, run `swarmlet cp \
-             {}:{path} DIRECTORY`",
-            task.id
-        )
-    });
-    let moves = task.is_member() && task.is_live() && task.home.is_none();
-    let left = task.spec.written_paths().filter(|_| moves).map(|path| {
-        format!(
-            "WARNING: task {name} writes to {}, which stays on {host}: unless that path is on shared storage, copy \
-             its contents to the task's next node",
-            printable(path)
-        )
-    });
-    lost.chain(left).collect()
-}
-
-fn warnings(state: &State, node: &Node, rest: Rest, replicated: &BTreeSet<String>) -> Vec<String> {
-    let hostname = &node.description.hostname;
-    let held = volumes::held_by(state, node).filter(|volume| !replicated.contains(&volume.name)).map(|volume| {
-        let name = &volume.name;
-        let advice = match rest {
-            _ if volume.is_per_node => "the volume remains in Docker on that host".to_owned(),
-            Rest::OtherNodes => format!(
-                "tasks that use the volume cannot run without that node; to move the volume, run `swarmlet volume \
-                 move {name} NODE`"
-            ),
-            Rest::OtherNodesAtOnce => {
-                "the volume remains in Docker there, but its tasks cannot run without that host".to_owned()
-            }
-            Rest::Nothing => return format!("note: the data of volume {name} is only on {hostname}, and remains in Docker there"),
-        };
-        format!("WARNING: the data of volume {name} is only on {hostname}: {advice}")
-    });
-    held.collect()
 }

@@ -9,9 +9,9 @@ use std::process::ExitCode;
 use anyhow::{Result, bail, ensure};
 use futures_util::future::join_all;
 use swarmlet_core::model::Role;
-use swarmlet_proto::v1;
+use swarmlet_proto::v1::{self, AssessedAction};
 
-use super::copies::{self, Rest};
+use super::losses;
 use super::up::facts::Facts;
 use super::up::{distinct, report};
 use crate::args::DownArgs;
@@ -71,12 +71,12 @@ pub(crate) async fn run(args: DownArgs, target: &Target) -> Result<ExitCode> {
     if !found.is_empty() {
         print(&plan(&found, &rest))?;
         if let Some(client) = &client {
-            let rest = match rest[..] {
-                [] => Rest::Nothing,
-                _ if args.yes => Rest::OtherNodesAtOnce,
-                _ => Rest::OtherNodes,
+            let action = match rest[..] {
+                [] => AssessedAction::EndCluster,
+                _ if args.yes => AssessedAction::LeaveAtOnce,
+                _ => AssessedAction::Leave,
             };
-            warn_of_data(&found, rest, client).await?;
+            warn_of_data(&found, action, client).await?;
         }
         if !args.yes && !confirmed()? {
             eprintln!("Nothing was changed.");
@@ -209,12 +209,16 @@ fn plan(hosts: &[Leaving<'_>], rest: &[Known]) -> String {
 }
 
 /// Names the volumes whose data is only on the hosts.
-async fn warn_of_data(hosts: &[Leaving<'_>], rest: Rest, client: &Client) -> Result<()> {
+async fn warn_of_data(
+    hosts: &[Leaving<'_>],
+    action: AssessedAction,
+    client: &Client,
+) -> Result<()> {
     let members = hosts.iter().filter_map(|one| one.facts.member.as_ref());
     let nodes: Vec<&str> = members.map(|member| member.node.as_str()).collect();
-    for warning in copies::only_on(&nodes, rest, client).await? {
-        eprintln!("{warning}");
-    }
+    losses::assess(action, &nodes, client)
+        .await?
+        .print("WARNING: ");
     Ok(())
 }
 

@@ -30,6 +30,7 @@ mod job_runs;
 mod large_paths;
 pub(crate) mod lb;
 pub(crate) mod logs;
+pub(crate) mod losses;
 pub(crate) mod network;
 pub(crate) mod node;
 mod notify;

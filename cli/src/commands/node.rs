@@ -4,17 +4,17 @@ use std::process::ExitCode;
 
 use anyhow::{Result, bail, ensure};
 use serde::Serialize;
-use swarmlet_core::inner_volumes;
 use swarmlet_core::model::{
-    Availability, ManagerInfo, Node, NodeProblem, NodeSpec, PortRange, Role, Task,
+    Availability, ManagerInfo, Node, NodeProblem, NodeSpec, PortRange, Role,
 };
 use swarmlet_docker_api::View;
+use swarmlet_proto::v1::AssessedAction;
 use swarmlet_proto::v1::planned_change::Change;
 use swarmlet_proto::{node_removal, v1};
 use tonic::Response;
 
 use super::change_node::{self, change_node};
-use super::copies::{self, Rest};
+use super::losses::{self, Losses};
 use super::plan;
 use super::tasks::{filter_tasks, print_tasks};
 use super::{
@@ -214,13 +214,19 @@ async fn update(args: &NodeUpdateArgs, client: &Client) -> Result<ExitCode> {
     };
     let drains = args.availability.map(Availability::from) == Some(Availability::Drain);
     if drains {
-        let (node, _) = client.node(&args.node).await?;
-        for warning in copies::only_on(&[node.id.as_str()], Rest::OtherNodes, client).await? {
-            eprintln!("{warning}");
+        let losses = losses::assess(AssessedAction::DrainNodes, &[&args.node], client).await?;
+        losses.print("WARNING: ");
+        if let Some(question) = losses
+            .question()
+            .filter(|_| !args.yes && !args.plan.dry_run)
+        {
+            ensure!(
+                terminal::allows(question).await?,
+                "not confirmed; nothing has changed"
+            );
         }
-        if !args.yes && !args.plan.dry_run {
-            confirm_drain(&node, client).await?;
-        }
+    } else if args.role.map(Role::from) == Some(Role::Worker) {
+        losses::assess(AssessedAction::DemoteNodes, &[&args.node], client).await?;
     }
     if args.plan.dry_run {
         let (node, _) = client.node(&args.node).await?;
@@ -235,32 +241,9 @@ async fn update(args: &NodeUpdateArgs, client: &Client) -> Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Asks before the drain of a node whose tasks may have their only data there.
-async fn confirm_drain(node: &Node, client: &Client) -> Result<()> {
-    let mut tasks = client.tasks("", node.id.as_str()).await?;
-    let has_data = |task: &Task| {
-        !task.volumes().is_empty() || !inner_volumes::unnamed_paths(task, node).is_empty()
-    };
-    tasks.retain(|task| task.is_member() && task.is_live() && has_data(task));
-    let mut replicated = client.services().await?;
-    replicated.retain(|service| service.spec.has_standbys());
-    tasks.retain(|task| {
-        task.volumes().is_empty() || replicated.iter().all(|service| service.id != task.service)
-    });
-    let names: Vec<String> = tasks.iter().map(Task::name).collect();
-    let what = format!(
-        "Draining does not move volumes, so these tasks may lose data or be unable to start on another node: {}.",
-        names.join(", ")
-    );
-    ensure!(
-        names.is_empty() || terminal::allows(&what).await?,
-        "not confirmed; nothing has changed"
-    );
-    Ok(())
-}
-
-/// Removes one node, and returns it.
-async fn remove(name: &str, args: &NodeRmArgs, client: &Client) -> Result<Node, ClientError> {
+/// Removes one node, and returns what has left the cluster with it.
+async fn remove(name: &str, args: &NodeRmArgs, client: &Client) -> Result<Losses, ClientError> {
+    let losses = losses::assess(AssessedAction::RemoveNodes, &[name], client).await?;
     let (node, _) = client.node(name).await?;
     let mut request = v1::RemoveNodeRequest {
         id: node.id.to_string(),
@@ -281,7 +264,7 @@ async fn remove(name: &str, args: &NodeRmArgs, client: &Client) -> Result<Node, 
             for warning in removed.warnings {
                 eprintln!("WARNING: {warning}");
             }
-            return Ok(node);
+            return Ok(losses);
         }
         request.continues = true;
     }
@@ -291,9 +274,9 @@ async fn rm(args: &NodeRmArgs, client: &Client) -> Result<()> {
     let mut failures = Failures::default();
     for name in &args.nodes {
         match remove(name, args, client).await {
-            Ok(node) => {
+            Ok(losses) => {
                 print(&format!("{name}\n"))?;
-                copies::tell_lost(&node, client).await;
+                losses.print("warning: ");
             }
             Err(error) => failures.note(&error),
         }

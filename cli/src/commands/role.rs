@@ -2,6 +2,7 @@
 
 use anyhow::Result;
 use swarmlet_core::model::{NodeSpec, Role};
+use swarmlet_proto::v1::AssessedAction;
 
 use super::Failures;
 use super::change_node::change_node;
@@ -15,6 +16,9 @@ pub(super) async fn change(args: &NodeRoleArgs, role: Role, client: &Client) -> 
     let mut failures = Failures::default();
     for name in &args.nodes {
         let changed: Result<String> = async {
+            if role == Role::Worker {
+                super::losses::assess(AssessedAction::DemoteNodes, &[name], client).await?;
+            }
             let (node, _) = client.node(name).await?;
             if node.spec.role == role {
                 return Ok(format!("Node {name} is already a {role}.\n"));

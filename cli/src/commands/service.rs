@@ -239,8 +239,18 @@ async fn rm(args: &ServiceRmArgs, client: &Client) -> Result<()> {
             id: name.to_owned(),
             allow_unguarded,
         };
-        match call(client.control().remove_service(request)).await {
-            Ok(_) => print(&format!("{name}\n"))?,
+        let removal = async {
+            let losses =
+                super::losses::assess(v1::AssessedAction::RemoveServices, &[name], client).await?;
+            call(client.control().remove_service(request))
+                .await
+                .map(|_| losses)
+        };
+        match removal.await {
+            Ok(losses) => {
+                print(&format!("{name}\n"))?;
+                losses.print("warning: ");
+            }
             Err(error) => failures.note(&error),
         }
     }

@@ -125,13 +125,14 @@ async fn give_up(name: &str, client: &Client) -> Result<()> {
         .await
         .unwrap_or_default();
     let backup = copies::backup_advice(name, client).await;
+    let losses = super::losses::assess(v1::AssessedAction::GiveUpVolume, &[name], client).await?;
     let request = v1::RemoveVolumeRequest {
         name: name.to_owned(),
     };
     let removed = call(client.control().remove_volume(request)).await?;
     super::warn(&removed.warnings);
     let holders = removed.hostname;
-    eprintln!("The next task with volume {name} starts with an empty volume.");
+    losses.print("");
     if let Some(backup) = backup {
         eprintln!("To get the data back, {backup}.");
     }

@@ -256,6 +256,7 @@ async fn relocate(args: &VolumeMoveArgs, client: &Client) -> Result<v1::VolumeDo
         name: args.volume.clone(),
         node: args.node.clone(),
         replace: args.yes,
+        is_answered: false,
         max_stop_ms: args.stop.max_stop_ms(),
         max_wait_ms: args.stop.max_wait_ms(),
     };
@@ -270,7 +271,7 @@ async fn relocate(args: &VolumeMoveArgs, client: &Client) -> Result<v1::VolumeDo
                 bail!("the manager has asked for a backup instead")
             }
         }
-        request.replace = true;
+        (request.replace, request.is_answered) = (true, true);
     }
 }
 

@@ -93,6 +93,7 @@ fn request(saved: &SavedVolume) -> Result<v1::RestoreVolumeRequest> {
         set: saved.set.clone(),
         key: key.transpose()?,
         can_choose: true,
+        is_set_implied: saved.set.is_none(),
         ..v1::RestoreVolumeRequest::default()
     })
 }
@@ -110,7 +111,8 @@ async fn converse(
             Ended::Done(done) => return Ok(done),
             Ended::Question(question, set) => {
                 confirm(&question).await?;
-                (request.replace, request.set) = (true, set.or(request.set));
+                (request.replace, request.is_answered) = (true, true);
+                request.set = set.or(request.set);
             }
             Ended::Linked(path, set) => {
                 (request.linked, request.set) = (Some(path), set.or(request.set))

@@ -65,7 +65,12 @@ const INSTEAD: &[(&str, &[&str], &str)] = &[
     ),
     (
         "",
-        &["checkpoint", "plugin", "system"],
+        &["system"],
+        "use `swarmlet info`, `swarmlet events` and `swarmlet volume ls --copies`; nodes remove their unused images themselves",
+    ),
+    (
+        "",
+        &["checkpoint", "plugin"],
         "run `docker {command}` on the node",
     ),
     (
@@ -105,8 +110,14 @@ const INSTEAD: &[(&str, &[&str], &str)] = &[
     ),
     (
         "volume",
-        &["prune", "update"],
-        "run `docker volume {command}` on the node that has the data; to find the node, run `swarmlet volume ls`",
+        &["prune"],
+        "to list all volumes, use `swarmlet volume ls --copies`; to delete one that no service needs, use `swarmlet volume \
+         rm --node NODE VOLUME`",
+    ),
+    (
+        "volume",
+        &["update"],
+        "Docker cannot change the driver or the options of a volume: mount one with a new name",
     ),
 ];
 

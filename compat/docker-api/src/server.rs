@@ -128,12 +128,17 @@ async fn connection(
     let stream = InspectReader::new(stream, move |_: &[u8]| {
         let _held = &permit;
     });
+    let last_node = Arc::default();
     let service = service_fn(move |mut request: hyper::Request<_>| {
         request.extensions_mut().insert(client);
         let (api, user) = (api.clone(), user.clone());
-        Box::pin(USER.scope(user, async move {
+        let answer = async move {
             Ok::<_, Infallible>(endpoints::answer(&api, request.map(Body::new)).await)
-        }))
+        };
+        Box::pin(USER.scope(
+            user,
+            endpoints::nodes::LAST_NODE.scope(Arc::clone(&last_node), answer),
+        ))
     });
     let mut builder = Builder::new();
     builder

@@ -51,6 +51,7 @@ fn volumes(state: &State, index: Version, at: Timestamp) -> Vec<Volume> {
             outdated_until: None,
             incomplete: None,
             is_partial_copy: false,
+            filled_at: None,
             last_backup: None,
             identity: None,
         })

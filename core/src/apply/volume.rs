@@ -10,7 +10,7 @@ use crate::model::{
 };
 use crate::rules::members::backup_record;
 use crate::rules::volume::user;
-use crate::rules::{AGREEING_STAMPS, RECOVERY, is_in_force, stamps};
+use crate::rules::{AGREEING_STAMPS, FILLED_VOLUMES, RECOVERY, is_in_force, stamps};
 use crate::state::State;
 
 /// Records that the node of a task has the data of its volumes, except for those that already have a node.
@@ -35,6 +35,7 @@ pub(super) fn settle(state: &mut State, change: Change, task: &Task) -> Vec<Chan
             outdated_until: None,
             incomplete: None,
             is_partial_copy: false,
+            filled_at: None,
             last_backup: None,
             identity: state
                 .reported_volume(&node.id, name)
@@ -88,6 +89,9 @@ pub(super) fn give(
         last_backup: continued.and_then(|volume| volume.last_backup.clone()),
         incomplete: before.and_then(|volume| volume.incomplete.clone()),
         is_partial_copy: before.is_some_and(|volume| volume.is_partial_copy),
+        filled_at: before
+            .filter(|_| is_in_force(state, FILLED_VOLUMES))
+            .map(Volume::filled),
     };
     state.volumes.insert(name.to_owned(), Arc::new(volume));
     let mut changed = vec![Changed::Volume(name.to_owned())];

@@ -9,6 +9,7 @@ pub mod evacuation;
 pub mod files;
 pub mod images;
 pub(crate) mod inner_volumes;
+pub mod losses;
 pub mod operations;
 pub mod restore;
 pub mod untied_writers;

@@ -73,6 +73,7 @@ fn data(version: Version, node: NodeId) -> Volume {
         outdated_until: None,
         incomplete: None,
         is_partial_copy: false,
+        filled_at: None,
         last_backup: None,
         identity: None,
     }

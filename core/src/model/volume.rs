@@ -59,6 +59,9 @@ pub struct Volume {
     /// removed, or has lost its primary check. The next service with such a check takes the mark over.
     #[serde(rename = "PartialCopy", skip_serializing_if = "std::ops::Not::not")]
     pub is_partial_copy: bool,
+    /// When it was [filled](Self::filled), if that was not at `created_at`.
+    #[serde(skip)]
+    pub filled_at: Option<Timestamp>,
 }
 
 /// Says that the members of a service have only a part of their data, or none.
@@ -90,6 +93,12 @@ impl Volume {
     #[must_use]
     pub fn data(&self) -> Timestamp {
         self.data_since.unwrap_or(self.created_at)
+    }
+
+    /// When its first task got it. A move keeps this time, but a member that is rebuilt gets a new one.
+    #[must_use]
+    pub fn filled(&self) -> Timestamp {
+        self.filled_at.unwrap_or(self.created_at)
     }
 }
 

@@ -66,6 +66,9 @@ pub(crate) const CHECKED_BACKUPS: u32 = 4;
 /// The schema with live backups, and with the restored sizes of backups.
 pub(crate) const LIVE_BACKUPS: u32 = 5;
 
+/// The schema in which a record keeps, through moves, the time of its first copy.
+pub(crate) const FILLED_VOLUMES: u32 = 6;
+
 /// Whether every manager applies the rules that came with this schema.
 pub(crate) fn is_in_force(state: &State, schema: u32) -> bool {
     let cluster = state.cluster();

@@ -1,13 +1,14 @@
 //! Requests about the copies of volumes that nodes have reported.
 
 use swarmlet_core::command::Command;
+use swarmlet_core::losses::Request;
 use swarmlet_core::model::{Version, VolumeCopy};
 use swarmlet_core::state::State;
 use swarmlet_core::{untied_writers, volumes};
 use swarmlet_proto::v1;
 use tonic::Status;
 
-use super::{ControlService, resolve};
+use super::{ControlService, losses, resolve};
 
 impl ControlService {
     /// Proposes a command about the copy that a request names. There are reports only once the schema allows these
@@ -21,17 +22,10 @@ impl ControlService {
         let copy = find(&state, request)?;
         let node_id = copy.node.to_string();
         let command = command(Box::new(copy));
-        if let Command::UseVolume(copy) = &command
-            && state
-                .volume(&copy.name)
-                .is_some_and(|it| it.node != copy.node)
-        {
-            super::volumes::check_fenced(&state, &copy.name)?;
-        }
-        if let Command::RemoveVolumeCopy(copy) = &command
-            && let Some(refusal) = volumes::hinders_removal(&state, &copy.name, &copy.node)
-        {
-            return Err(Status::failed_precondition(refusal));
+        if let Command::UseVolume(copy) = &command {
+            losses::check(&state, Request::UseCopy(&copy.name, &copy.node))?;
+        } else if let Command::RemoveVolumeCopy(copy) = &command {
+            losses::check(&state, Request::RemoveCopy(&copy.name, &copy.node))?;
         }
         let Version(version) = self.propose(command).await?;
         let warnings = untied_writers::between(&state, &self.raft.state());

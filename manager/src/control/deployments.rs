@@ -16,13 +16,12 @@ use swarmlet_core::plan::{Change, stack_change};
 use swarmlet_core::random::Random;
 use swarmlet_core::schema;
 use swarmlet_core::state::State;
-use swarmlet_core::{data_warnings, untied_writers};
 use swarmlet_proto::rpc::USER_KEY;
 use swarmlet_proto::server_certificate::check_port_secret;
 use swarmlet_proto::v1;
 use swarmlet_proto::v1::planned_change::Change as Request;
 
-use super::{ControlService, MAX_ATTEMPTS, files, plan, ports, required};
+use super::{ControlService, MAX_ATTEMPTS, files, losses, plan, ports, required};
 use crate::{propose, random, status};
 
 /// The maximum length of a user's name in bytes. It is only shown.
@@ -59,7 +58,7 @@ impl ControlService {
             let change = self.read_change(&state, change, &mut warnings).await?;
             new_files.extend(new_file(&state, &change));
             if keeps_data && let StackChange::PutService { spec, .. } = &change {
-                super::specs::keep_data(&state, spec, &new_files)?;
+                losses::of_spec(&state, spec, &new_files, false)?;
             }
             changes.push(change);
         }
@@ -152,6 +151,7 @@ impl ControlService {
         new: &NewDeployment,
         make: &mut impl FnMut(&State, &mut Random) -> Result<(Option<u32>, Vec<StackChange>), Status>,
     ) -> Result<(), Status> {
+        let _admitting = self.admitting.lock().await;
         let state = self.current().await?;
         available(&state)?;
         if state.deployment(&new.id).is_some() {
@@ -159,6 +159,16 @@ impl ControlService {
         }
         let mut random = Random::new(random::seed().map_err(status::of_randomness)?);
         let (restores, changes) = make(&state, &mut random)?;
+        // Another stack may have started since the changes were read.
+        let staged = state
+            .staged(&new.id)
+            .into_iter()
+            .flat_map(|staged| &staged.changes);
+        for change in staged.chain(&changes) {
+            if let StackChange::PutService { spec, .. } = change {
+                losses::of_spec(&state, spec, &[], true)?;
+            }
+        }
         let new = NewDeployment {
             restores,
             ..new.clone()
@@ -275,11 +285,7 @@ impl Rollback {
         let mut warnings: Vec<String> = lost.map(|text| format!("warning: {text}")).collect();
         for part in &parts {
             if let StackChange::PutService { spec, .. } = part {
-                if !request.allow_data_loss {
-                    super::specs::keep_data(state, spec, &[])?;
-                }
-                warnings.extend(untied_writers::of_spec(state, spec));
-                warnings.extend(data_warnings::two_writers(spec));
+                warnings.extend(losses::of_spec(state, spec, &[], request.allow_data_loss)?);
                 warnings.extend(ports::warnings(state, spec));
             }
         }

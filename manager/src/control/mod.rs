@@ -15,6 +15,7 @@ mod copies;
 mod deployments;
 mod files;
 mod images;
+mod losses;
 mod networks;
 mod node_removal;
 mod nodes;
@@ -66,6 +67,8 @@ pub(crate) struct ControlService {
     pub(crate) features: &'static [Feature],
     /// Set once the node's container engine is connected.
     pub(crate) resolve_image: Arc<OnceLock<ResolveImage>>,
+    /// Held from the check of a new writer until the state has it. Pipelines deploy several stacks at once.
+    pub(crate) admitting: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl ControlService {
@@ -154,6 +157,7 @@ impl Control for ControlService {
         let state = self.current().await?;
         let node = resolve::node(&state, &request.id)?;
         let spec: NodeSpec = required(request.spec, "spec")?.try_into()?;
+        losses::of_node(&state, &request.id, node, &spec)?;
         nodes::may_become(&state, node, spec.role, &self.raft).await?;
         schema::check(&state, self.features, Asked::Node(&spec))
             .map_err(|error| status::of_feature(&error))?;
@@ -182,6 +186,8 @@ impl Control for ControlService {
         let state = self.current().await?;
         let (spec, warnings) = self.new_service(&state, request.into_inner()).await?;
         ports::check_secrets(&state, &spec, &[], self.raft.now())?;
+        let _admitting = self.admitting.lock().await;
+        losses::of_spec(&self.raft.state(), &spec, &[], true)?;
         let id = ServiceId::from_random(random::bits().map_err(status::of_randomness)?);
         let command = Command::CreateService {
             id: id.clone(),
@@ -229,6 +235,7 @@ impl Control for ControlService {
             warnings.extend(ports::opened_routes(state, previous));
             Ok((Some(command), (service.id.to_string(), warnings)))
         };
+        let _admitting = self.admitting.lock().await;
         let (effect, (id, warnings)) = self.change(request.expected, make).await?;
         Ok(Response::new(v1::RollbackServiceResponse {
             version: effect.version.0,
@@ -445,7 +452,7 @@ impl Control for ControlService {
     ) -> Answer<v1::RemoveVolumeResponse> {
         let state = self.current().await?;
         let name = request.into_inner().name;
-        volumes::check_fenced(&state, &name)?;
+        losses::check(&state, swarmlet_core::losses::Request::GiveUpVolume(&name))?;
         let hostname = volumes::holders(&state, &name);
         let version = self.propose(Command::RemoveVolume { name }).await?.0;
         Ok(Response::new(v1::RemoveVolumeResponse {
@@ -477,6 +484,14 @@ impl Control for ControlService {
     ) -> Answer<v1::RequireVolumesResponse> {
         self.require(request.get_ref()).await?;
         Ok(Response::new(v1::RequireVolumesResponse {}))
+    }
+
+    async fn assess_losses(
+        &self,
+        request: Request<v1::AssessLossesRequest>,
+    ) -> Answer<v1::AssessLossesResponse> {
+        let state = readable(&self.raft, &request).await?;
+        swarmlet_proto::losses::assess(&state, request.get_ref()).map(Response::new)
     }
 
     async fn list_certificates(

@@ -8,11 +8,12 @@ use tokio::time::{Instant, sleep};
 use tonic::Status;
 
 use swarmlet_core::command::Command;
+use swarmlet_core::losses::{NodeAction, Request};
 use swarmlet_core::model::Node;
 use swarmlet_core::node_removal::{NodeRemoval, RemovalRequest, RemovalStep};
 use swarmlet_proto::v1;
 
-use super::{ControlService, resolve};
+use super::{ControlService, losses, resolve};
 use crate::status;
 
 /// A call waits this long for the node's writers: longer than the default drain timeout, because clients of version 0.3 do
@@ -29,6 +30,10 @@ impl ControlService {
     ) -> Result<v1::RemoveNodeResponse, Status> {
         let end = Instant::now() + CALL_WAIT;
         let first = self.current().await?;
+        losses::check(
+            &first,
+            Request::ChangeNodes(std::slice::from_ref(&request.id), NodeAction::Remove),
+        )?;
         let node = resolve::node(&first, &request.id)?;
         let how = match (request.force, request.continues) {
             (false, _) => RemovalRequest::Plain,

@@ -17,7 +17,9 @@ use swarmlet_core::state::State;
 use swarmlet_proto::v1;
 use swarmlet_proto::v1::planned_change::Change as Request;
 
-use super::{ControlService, expected, files, networks, nodes, ports, required, resolve, specs};
+use super::{
+    ControlService, expected, files, losses, networks, nodes, ports, required, resolve, specs,
+};
 use crate::{random, status};
 
 /// Maximum number of changes in one plan: as many as a deployment may have.
@@ -56,7 +58,7 @@ pub(super) async fn changes(
         }
         if let Change::UpdateService { spec, .. } = &change {
             if keeps_data {
-                specs::keep_data(state, spec, &new_files)?;
+                losses::of_spec(state, spec, &new_files, false)?;
             }
             warnings.extend(ports::access_warnings(state, &**spec));
             if request.stack.is_none() {
@@ -120,7 +122,7 @@ pub(super) async fn one(
             let (service, spec) = control.changed_service(state, &request, &images)?;
             warnings.extend(images.warnings);
             specs::try_roles(state, Some(&service.spec), &spec).await?;
-            warnings.extend(specs::warnings(state, &spec));
+            warnings.extend(specs::warnings(state, &spec)?);
             if spec.labels.contains_key(NAMESPACE_LABEL) {
                 specs::confirm_roles(state, &spec).await?;
                 let builds = foreign_builds(state, &service.spec, &spec).into_iter();
@@ -159,6 +161,7 @@ pub(super) async fn one(
         Request::UpdateNode(request) => {
             let node = resolve::node(state, &request.id)?;
             let spec: NodeSpec = required(request.spec, "spec")?.try_into()?;
+            losses::of_node(state, &request.id, node, &spec)?;
             nodes::may_become(state, node, spec.role, &control.raft).await?;
             schema::check(state, control.features, Asked::Node(&spec))
                 .map_err(|error| status::of_feature(&error))?;

@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use swarmlet_core::defaults;
+use swarmlet_core::losses::Request;
 use swarmlet_core::model::{Service, ServiceSpec};
 use swarmlet_core::private_ports;
 use swarmlet_core::state::State;
-use swarmlet_core::{anonymous_data, untied_writers};
 use swarmlet_core::{aws_roles, data_warnings, hosts, placeholders, release, secret_variables};
 use swarmlet_proto::v1;
 use swarmlet_proto::v1::update_service_request::Change;
@@ -15,7 +15,7 @@ use tokio::time::timeout;
 use tonic::{Code, Status};
 
 use super::images::Images;
-use super::{ControlService, ports, required, resolve, services, volumes};
+use super::{ControlService, losses, ports, required, resolve, services, volumes};
 use crate::aws;
 
 /// STS answers within tenths of a second, and one request may have many services.
@@ -66,7 +66,7 @@ impl ControlService {
         defaults::choose(state, None, &mut spec);
         let mut warnings = images.warnings;
         warnings.extend(volumes::warning(state, &spec));
-        warnings.extend(self::warnings(state, &spec));
+        warnings.extend(self::warnings(state, &spec)?);
         warnings.extend(ports::warnings(state, &spec));
         Ok((spec, warnings))
     }
@@ -90,28 +90,9 @@ impl ControlService {
         };
         placeholders::fill_kept_texts(state, service, sent.as_ref(), &mut spec);
         defaults::choose(state, Some(service), &mut spec);
-        if !request.allow_data_loss {
-            keep_data(state, &spec, &[])?;
-        }
+        losses::of_spec(state, &spec, &[], request.allow_data_loss)?;
         Ok((service, spec))
     }
-}
-
-/// Refuses a change or a rollback to `spec` that would lose the data of an anonymous volume. `new_files` are the secrets and
-/// configs that change with it.
-pub(super) fn keep_data(
-    state: &State,
-    spec: &ServiceSpec,
-    new_files: &[String],
-) -> Result<(), Status> {
-    let Some(service) = state
-        .service_named(&spec.name)
-        .filter(|service| !service.removing)
-    else {
-        return Ok(());
-    };
-    let admitted = anonymous_data::admit_with_files(state, service, spec, new_files);
-    admitted.map_err(|error| Status::failed_precondition(error.to_string()))
 }
 
 /// Checks what the rollback of a service does to its data, and returns the warnings.
@@ -133,25 +114,20 @@ pub(super) fn check_rollback(
     };
     swarmlet_core::safe_rollback::check(state, service, previous)
         .map_err(|conflict| Status::failed_precondition(conflict.to_string()))?;
-    if !request.allow_data_loss {
-        keep_data(state, previous, &[])?;
-    }
-    Ok(untied_writers::of_spec(state, previous))
+    losses::of_spec(state, previous, &[], request.allow_data_loss)
 }
 
 /// Refuses to move tasks away from the data of their anonymous volumes.
 pub(super) fn check_rebalance(state: &State, service: &Service) -> Result<(), Status> {
-    let refusal = anonymous_data::hinders_rebalance(state, service);
-    let refusal = refusal.filter(|_| swarmlet_core::rebalance::start(state, &service.id).is_some());
-    refusal.map_or(Ok(()), |text| Err(Status::failed_precondition(text)))
+    losses::check(state, Request::Rebalance(service)).map(drop)
 }
 
 /// What a user should know about any new or changed service.
-pub(super) fn warnings(state: &State, spec: &ServiceSpec) -> Vec<String> {
-    let mut warnings = Vec::from_iter(data_warnings::two_writers(spec));
+pub(super) fn warnings(state: &State, spec: &ServiceSpec) -> Result<Vec<String>, Status> {
+    // A change that may not discard data was refused earlier.
+    let mut warnings = losses::of_spec(state, spec, &[], true)?;
     let before = state.service_named(&spec.name).map(|service| &service.spec);
     warnings.extend(data_warnings::one_host(spec, before));
-    warnings.extend(untied_writers::of_spec(state, spec));
     warnings.extend(release::unseen_statuses(state, spec));
     warnings.extend(secret_variables::warnings(spec));
     warnings.extend(placeholders::warnings(spec));
@@ -164,7 +140,7 @@ pub(super) fn warnings(state: &State, spec: &ServiceSpec) -> Vec<String> {
     {
         warnings.extend(swarmlet_core::backup_schedule::mark_warnings(spec));
     }
-    warnings
+    Ok(warnings)
 }
 
 /// Refuses a deployment with a role that has lost its trust, even if it replaces no task. A slow STS does not delay it.

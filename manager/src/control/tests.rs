@@ -168,7 +168,7 @@ fn replicas_that_share_a_volume_are_no_surprise() {
         spec.name = "db".to_owned();
         spec.mode = ServiceMode::Replicated { replicas };
         spec.task.containers[0].mounts = vec![mount(source)];
-        let mut warnings = super::specs::warnings(&State::default(), &spec);
+        let mut warnings = super::specs::warnings(&State::default(), &spec).unwrap();
         warnings.extend(volumes::warning(&State::default(), &spec));
         let warning = warnings.pop();
         assert_eq!(warnings, [""; 0]);

@@ -30,7 +30,7 @@ impl ControlService {
             let earlier = service.update_status.as_ref().filter(|_| !is_repeated);
             let mut warnings = ports::warnings(state, &spec);
             warnings.extend(ports::opened_routes(state, Some(&spec)));
-            warnings.extend(specs::warnings(state, &spec));
+            warnings.extend(specs::warnings(state, &spec)?);
             if spec
                 .labels
                 .contains_key(swarmlet_core::model::NAMESPACE_LABEL)
@@ -55,6 +55,7 @@ impl ControlService {
             };
             Ok((Some(command), told))
         };
+        let _admitting = self.admitting.lock().await;
         let (effect, (id, earlier_update_ms, warnings)) =
             self.change(request.expected, make).await?;
         Ok(v1::UpdateServiceResponse {

@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use crate::status::no_such;
 use swarmlet_core::backup_schedule::last_backup;
 use swarmlet_core::model::{Constraint, ConstraintOp, NAMESPACE_LABEL, ServiceSpec, Volume};
-use swarmlet_core::operations;
 use swarmlet_core::state::State;
 use swarmlet_core::volumes::{Presence, presence};
 use swarmlet_proto::v1;
@@ -34,13 +33,6 @@ pub(super) fn shown(state: &State, volume: &Volume) -> v1::Volume {
         last_backup: last_backup(state, volume).map(Into::into),
         ..volume.into()
     }
-}
-
-/// Refuses to take a volume from a host whose containers may still run. `apply` cannot check this, because managers of
-/// version 0.1.0 accept the removal.
-pub(super) fn check_fenced(state: &State, name: &str) -> Result<(), Status> {
-    let checked = operations::check_fenced(state, name);
-    checked.map_err(|refused| Status::failed_precondition(refused.to_string()))
 }
 
 /// The host names of the nodes that have a volume of this name, or may have it, as in `a, b`.

@@ -30,7 +30,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use swarmlet_archive::sealed::Key;
-use swarmlet_core::model::{Node, NodeId};
+use swarmlet_core::losses::{PresentFiles, Request, assess};
+use swarmlet_core::model::{Node, NodeId, Operation};
 use swarmlet_core::operations::Refused;
 use swarmlet_core::state::State;
 use swarmlet_primitives::byte_size::decimal as size;
@@ -65,6 +66,10 @@ pub struct Volumes {
     /// The client that gets notes about the progress.
     client: Option<Outlet>,
     client_input: primary::ClientInput,
+    /// Whether the user has seen the question about this request.
+    is_answered: bool,
+    /// Set if the request has named no backup. A primary may appear while the restore waits for its turn.
+    latest_backup_at: std::sync::OnceLock<Option<swarmlet_core::model::Timestamp>>,
 }
 
 /// Why an operation did not succeed. The texts are complete, and meant for the user.
@@ -127,6 +132,8 @@ impl Volumes {
             max_wait: swarmlet_core::operations::MAX_WAIT,
             client: None,
             client_input: primary::ClientInput::default(),
+            is_answered: false,
+            latest_backup_at: std::sync::OnceLock::new(),
         }
     }
 
@@ -134,6 +141,18 @@ impl Volumes {
     fn note(&self, text: String) {
         tracing::info!("{text}");
         self.tell(v1::volume_progress::Kind::Note(text));
+    }
+
+    /// Asks about the losses of a request, unless the user has agreed in advance. They are then only printed.
+    fn confirm(&self, has_agreed: bool, request: &str, losses: &[String]) -> Result<()> {
+        if !has_agreed && !losses.is_empty() {
+            let question = format!("{request} {}", losses.join(" "));
+            return Err(VolumeError::Unconfirmed(question.trim().to_owned()));
+        }
+        for loss in losses.iter().filter(|_| !self.is_answered) {
+            self.note(loss.clone());
+        }
+        Ok(())
     }
 
     fn tell(&self, kind: v1::volume_progress::Kind) {
@@ -171,6 +190,27 @@ impl From<Refused> for VolumeError {
     fn from(refused: Refused) -> Self {
         failed(refused)
     }
+}
+
+/// The sentences about what a request loses.
+fn losses(state: &State, request: Request<'_>) -> Result<Vec<String>> {
+    let losses = assess(state, request).map_err(failed)?;
+    Ok(losses.into_iter().map(|loss| loss.text).collect())
+}
+
+/// As [`losses`], for an operation whose target has `found` in a volume.
+fn replaced_files(
+    state: &State,
+    operation: &Operation,
+    volume: &str,
+    found: &v1::VolumeReply,
+) -> Result<Vec<String>> {
+    let present = PresentFiles {
+        volume,
+        files: found.files,
+        size: size(found.bytes),
+    };
+    losses(state, Request::ReplaceFiles(operation, &present))
 }
 
 fn failed(reason: impl ToString) -> VolumeError {

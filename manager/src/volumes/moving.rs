@@ -10,7 +10,7 @@ use swarmlet_proto::v1::volume_request::Kind;
 
 use super::driver::new_operation;
 use super::node::{NOTHING, NodeLink, any_copy, blame, recorded, staged};
-use super::{Result, VolumeDone, VolumeError, Volumes, named_node, planned, seconds, size};
+use super::{Result, VolumeDone, Volumes, named_node, planned, replaced_files, seconds, size};
 
 /// After a pass that took longer, so much may have changed that a further one is worth its cost before the stop.
 const LONG_PASS: Duration = Duration::from_secs(30);
@@ -58,14 +58,18 @@ impl Volumes {
             source: self.connect(&planned(plan.source.as_ref())?).await?,
             target: self.connect(&node.id).await?,
         };
-        let mut found = Vec::new();
-        for name in &plan.volumes {
-            found.push(ends.measure(name, request).await?);
+        let operation = new_operation(plan, request.max_stop)?;
+        let (mut found, mut losses) = (Vec::new(), Vec::new());
+        for name in &operation.volumes {
+            let (own, other) = ends.measure(name).await?;
+            losses.extend(replaced_files(&state, &operation, name, &other)?);
+            found.push(own);
         }
+        self.confirm(request.replace, "", &losses)?;
         let bytes: u64 = found.iter().map(|it| it.bytes).sum();
         let mounts = Vec::from_iter(found.iter().flat_map(|volume| volume.mounts.clone()));
         let (from, to) = (ends.source.hostname.clone(), ends.target.hostname.clone());
-        let driven = self.begin(new_operation(plan, request.max_stop)?).await?;
+        let driven = self.begin(operation).await?;
         let operation = &driven.operation;
         let what = format!("{} ({})", operation.subject(), size(bytes));
         let work = async {
@@ -114,23 +118,13 @@ impl Volumes {
 }
 
 impl Ends<'_> {
-    /// Measures a volume on the source, and checks what it would replace on the target.
-    async fn measure(&mut self, name: &str, request: &VolumeMove) -> Result<v1::VolumeReply> {
-        let (own, other) = tokio::try_join!(
+    /// Measures a volume on the source, and what it would replace on the target.
+    async fn measure(&mut self, name: &str) -> Result<(v1::VolumeReply, v1::VolumeReply)> {
+        tokio::try_join!(
             self.source
                 .ask(recorded(self.state, name, Kind::Measure(NOTHING))),
             self.target.ask(any_copy(name, Kind::Measure(NOTHING)))
-        )?;
-        if other.files > 0 && !request.replace {
-            return Err(VolumeError::Unconfirmed(format!(
-                "{} already has a volume {name} with {} files ({}), which the cluster does not use. The move deletes \
-                 these files.",
-                self.target.hostname,
-                other.files,
-                size(other.bytes)
-            )));
-        }
-        Ok(own)
+        )
     }
 
     async fn stage(

@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use swarmlet_aws::store::Store;
 use swarmlet_core::backup_sets::time_name;
 use swarmlet_core::command::Command;
+use swarmlet_core::losses::Request;
 use swarmlet_core::model::{
     Dump, Location, Operation, OperationAction as Action, OperationKind, OperationPhase as Phase,
     Volume,
@@ -28,7 +29,7 @@ use super::opened::Opened;
 use super::restore::LONGEST_LOAD;
 use super::{
     Result, VolumeBackup, VolumeDone, VolumeError, VolumeRestore, Volumes, blocking, failed,
-    planned, seconds, size,
+    losses, planned, seconds, size,
 };
 
 /// How the output of `pg_dumpall` begins.
@@ -114,6 +115,10 @@ impl Volumes {
         opened: Opened,
     ) -> Result<VolumeDone> {
         let state = &*self.free(&request.name).await?;
+        if let Some(&backup_at) = self.latest_backup_at.get() {
+            let volume = &request.name;
+            losses(state, Request::RestoreLatest { volume, backup_at })?;
+        }
         let members = MemberVolumes::of(state, &request.name)
             .ok_or_else(|| failed("the service has changed: try again"))?;
         let (name, service, origin) = (
@@ -141,11 +146,15 @@ impl Volumes {
             .kept_as
             .clone()
             .or_else(|| earlier?.safety_dump.clone());
-        if !request.replace {
-            return Err(VolumeError::Unconfirmed(question(
-                service, &origin, &operation,
-            )));
-        }
+        let question = format!(
+            "This loads {origin} into all members of service {service}. Clients wait until a load has succeeded, so test the \
+             backup first with `swarmlet volume verify`."
+        );
+        self.confirm(
+            request.replace,
+            &question,
+            &losses(state, Request::Load(&operation))?,
+        )?;
         let (script, dump) = commands(members, request, &opened);
         let (task, volume) = primary_of(state, members)?;
         let load = program(task, &volume, &script);
@@ -346,16 +355,4 @@ fn commands(
     };
     let carried = || Dump::new(opened.label(DUMP).unwrap_or_default(), opened.label(LOAD));
     (command.clone(), members.dump().unwrap_or_else(carried))
-}
-
-fn question(service: &str, origin: &str, load: &Operation) -> String {
-    let fate = if load.kept_as.is_some() {
-        "dumped first"
-    } else {
-        "not saved"
-    };
-    format!(
-        "This loads {origin} into all members of service {service}. The present data is {fate}. Clients wait until a load \
-         has succeeded, so test the backup first with `swarmlet volume verify`."
-    )
 }

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use swarmlet_archive::sealed::Key;
 use swarmlet_core::backup_sets::time_name;
+use swarmlet_core::losses::Request;
 use swarmlet_core::model::{
     Dump, Operation, OperationAction as Action, OperationKind, OperationPhase as Phase,
 };
@@ -12,7 +13,6 @@ use swarmlet_core::operations::{
     loader, plan_load, plan_restore, plan_verify, running_user, unused_name,
 };
 use swarmlet_core::schema;
-use swarmlet_core::state::State;
 use swarmlet_core::{anonymous_data, inner_volumes, untied_writers};
 use swarmlet_proto::v1;
 use swarmlet_proto::v1::volume_request::Kind;
@@ -25,7 +25,8 @@ use super::node::{NOTHING, NodeLink, any_copy, program, recorded, staged};
 use super::opened::{Opened, open, send};
 use super::primary::{check_cluster_dump, is_for_primary};
 use super::{
-    Result, VolumeDone, VolumeError, Volumes, blocking, failed, named_node, planned, seconds, size,
+    Result, VolumeDone, Volumes, blocking, failed, losses, named_node, planned, replaced_files,
+    seconds, size,
 };
 
 /// The default time limit for a load if the volume is lost. Giving up sooner would bring no task back.
@@ -140,12 +141,13 @@ impl Volumes {
         })?;
         let mut node = self.connect(&planned(task.node.as_ref())?).await?;
         let place = format!("task {} on {}", task.name(), node.hostname);
-        if !request.replace {
-            return Err(VolumeError::Unconfirmed(format!(
-                "This loads {origin} into {place}, which changes the data of volume {name}."
-            )));
-        }
         let lock = new_operation(plan_load(name, task), request.max_stop)?;
+        let question = format!("This loads {origin} into {place}.");
+        self.confirm(
+            request.replace,
+            &question,
+            &losses(&state, Request::Load(&lock))?,
+        )?;
         let lock = match schema::tracks_data(&state) {
             true => Some(self.begin(lock).await?),
             false => None,
@@ -193,15 +195,16 @@ impl Volumes {
             unused_name(state, name).filter(|_| !anonymous_data::is_advised_copy(state, name));
         // The name in the backup is not mistyped: its service may be deployed afterwards.
         let is_own_name = opened.header.as_ref().is_some_and(|it| it.name == *name);
-        let mut reasons = Vec::from_iter(loading.as_ref().map(Loading::describe));
-        reasons.extend(loss(state, &operation, hostname, &found));
-        reasons.extend(unused.clone().filter(|_| !is_own_name));
-        if !reasons.is_empty() && !request.replace {
-            return Err(VolumeError::Unconfirmed(format!(
-                "This restores volume {name} on {hostname} from {origin}. {}",
-                reasons.join(" ")
-            )));
-        }
+        let mut reasons = Vec::from_iter(
+            loading
+                .as_ref()
+                .map(Loading::describe)
+                .filter(|_| !request.replace),
+        );
+        reasons.extend(replaced_files(state, &operation, name, &found)?);
+        reasons.extend(unused.clone().filter(|_| !is_own_name && !request.replace));
+        let question = format!("This restores volume {name} on {hostname} from {origin}.");
+        self.confirm(request.replace, &question, &reasons)?;
         if let Some(unused) = unused {
             self.note(unused);
         }
@@ -355,26 +358,4 @@ impl Volumes {
         node.check_room(&dump, if needed > 0 { needed } else { dump.bytes })?;
         Ok(dump)
     }
-}
-
-/// The data that tasks lose by a restore; `None` if there is none.
-fn loss(
-    state: &State,
-    operation: &Operation,
-    hostname: &str,
-    found: &v1::VolumeReply,
-) -> Option<String> {
-    let elsewhere = state.volume(&operation.volumes[0]);
-    let elsewhere = elsewhere.filter(|_| operation.source != operation.target);
-    let left = elsewhere.map(|it| format!("The data on {} is no longer used.", it.hostname));
-    let deleted = (found.files > 0).then(|| {
-        let (files, bytes) = (found.files, size(found.bytes));
-        let fate = match operation.kept_as {
-            Some(_) => "kept in another volume",
-            None => "deleted",
-        };
-        format!("The {files} files ({bytes}) now in the volume on {hostname} will be {fate}.")
-    });
-    let parts: Vec<String> = deleted.into_iter().chain(left).collect();
-    (!parts.is_empty()).then(|| parts.join(" "))
 }

@@ -176,7 +176,8 @@ async fn back_up(volumes: Volumes, mut link: Link, is_live: bool) -> Result<v1::
 
 async fn restore(volumes: Volumes, mut link: Link) -> Result<v1::VolumeDone> {
     let asked: v1::RestoreVolumeRequest = link.input.message().await.map_err(failed)?;
-    let volumes = volumes.waiting(asked.max_wait_ms);
+    let mut volumes = volumes.waiting(asked.max_wait_ms);
+    volumes.is_answered = asked.is_answered;
     let key = match &asked.key {
         Some(text) => text.parse::<Key>().map_err(failed)?,
         None => (volumes.key)(&volumes.raft.state())?,
@@ -287,7 +288,8 @@ async fn restore_stored(
 
 async fn move_volume(volumes: Volumes, mut link: Link) -> Result<v1::VolumeDone> {
     let asked: v1::MoveVolumeRequest = link.input.message().await.map_err(failed)?;
-    let volumes = volumes.waiting(asked.max_wait_ms);
+    let mut volumes = volumes.waiting(asked.max_wait_ms);
+    volumes.is_answered = asked.is_answered;
     let request = VolumeMove {
         name: asked.name,
         node: asked.node,

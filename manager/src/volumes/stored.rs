@@ -6,6 +6,7 @@ use swarmlet_aws::store::{Store, StoreError};
 use swarmlet_core::backup_schedule::recorded_backup;
 use swarmlet_core::backup_sets::{self, BackupSet, BackupSize, Content, History, Item, Saved};
 use swarmlet_core::command::Command;
+use swarmlet_core::losses::Request;
 use swarmlet_core::model::{BackupNote, LastBackup, Location, Operation};
 use swarmlet_core::operations::members::{MemberVolumes, backup_name, backup_record};
 use swarmlet_core::operations::plan_question;
@@ -15,7 +16,7 @@ use swarmlet_proto::v1::volume_progress::Kind;
 
 use super::backup::ScheduledSet;
 use super::driver::{new_operation, short};
-use super::{Result, VolumeBackup, VolumeDone, VolumeError, Volumes, failed, size};
+use super::{Result, VolumeBackup, VolumeDone, VolumeError, Volumes, failed, losses, size};
 
 /// The state has room for those about a pipe, the error output and the size.
 const MAX_WARNINGS: usize = 3;
@@ -144,6 +145,19 @@ impl Volumes {
         );
         check_stored(&sets, prefix, &backup_name(&self.raft.state(), name), asked)?;
         let history = self.history_in(&sets, prefix, name)?;
+        let is_chosen = (asked.set.is_some() && !asked.is_set_implied) || asked.from.is_some();
+        if !is_chosen && !asked.is_export && !asked.is_rehearsal && asked.path.is_none() {
+            let state = self.current().await;
+            // A backup may be much younger than its set.
+            let recorded = recorded_backup(&state, name);
+            let time = |saved: &Saved| {
+                let same = recorded.filter(|last| last.location == saved.location.to_string());
+                same.map_or(saved.set, |last| last.at)
+            };
+            let (volume, backup_at) = (name, history.of_present_data().map(time));
+            losses(&state, Request::RestoreLatest { volume, backup_at })?;
+            self.latest_backup_at.get_or_init(|| backup_at);
+        }
         let mut candidates = history.candidates();
         // A script that names the prefix has always got the newest backup, and now also gets a warning.
         if asked.location.as_deref() == Some("") {

@@ -124,6 +124,8 @@ const LATER: &[(u32, &Path)] = &[
     (4, &[500, 452]),
     // volumes.incomplete. It has no feature: only services with a primary check get it.
     (5, &[500, 620]),
+    // volumes.filled_at_ms. It has no feature: `apply` sets it only once schema 6 is in use.
+    (6, &[500, 700]),
     // networks.spec.mtu
     (2, &[400, 4, 5]),
     // notifier

@@ -10,7 +10,8 @@ use crate::v1;
 
 record!(Volume {
     name, version, hostname, is_per_node, identity, last_backup, incomplete, is_partial_copy;
-    created_at = created_at_ms, node = node_id, data_since = data_since_ms, outdated_until = outdated_until_ms
+    created_at = created_at_ms, node = node_id, data_since = data_since_ms, outdated_until = outdated_until_ms,
+    filled_at = filled_at_ms
 });
 record!(IncompleteData { is_partly_loaded, safety_dump; since = since_ms });
 record!(LastBackup { location, bytes, is_dump, shrunk_from, warnings, restored_bytes, database_files; at = at_ms });

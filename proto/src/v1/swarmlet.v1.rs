@@ -3693,6 +3693,8 @@ pub struct Volume {
     pub incomplete: ::core::option::Option<IncompleteData>,
     #[prost(bool, tag = "621")]
     pub is_partial_copy: bool,
+    #[prost(uint64, optional, tag = "700")]
+    pub filled_at_ms: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct IncompleteData {
@@ -15322,6 +15324,84 @@ pub struct UpdateFileRequest {
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct UpdateFileResponse {}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AssessLossesRequest {
+    #[prost(enumeration = "AssessedAction", tag = "1")]
+    pub action: i32,
+    /// The nodes or the services, as the user has named them. For a volume: its name, and the identifier of the copy's node.
+    #[prost(string, repeated, tag = "2")]
+    pub names: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct AssessLossesResponse {
+    #[prost(message, repeated, tag = "1")]
+    pub losses: ::prost::alloc::vec::Vec<Loss>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Loss {
+    #[prost(string, tag = "1")]
+    pub text: ::prost::alloc::string::String,
+    /// Nothing that tasks use is lost.
+    #[prost(bool, tag = "2")]
+    pub is_note: bool,
+    /// The text is only for a prompt.
+    #[prost(bool, tag = "3")]
+    pub is_question: bool,
+}
+/// The values are not stored, and a manager refuses one that it does not know.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum AssessedAction {
+    Unspecified = 0,
+    DrainNodes = 1,
+    DemoteNodes = 2,
+    RemoveNodes = 3,
+    Leave = 4,
+    LeaveAtOnce = 5,
+    EndCluster = 6,
+    RemoveServices = 7,
+    GiveUpVolume = 8,
+    UseCopy = 9,
+    RemoveCopy = 10,
+}
+impl AssessedAction {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "ASSESSED_ACTION_UNSPECIFIED",
+            Self::DrainNodes => "ASSESSED_ACTION_DRAIN_NODES",
+            Self::DemoteNodes => "ASSESSED_ACTION_DEMOTE_NODES",
+            Self::RemoveNodes => "ASSESSED_ACTION_REMOVE_NODES",
+            Self::Leave => "ASSESSED_ACTION_LEAVE",
+            Self::LeaveAtOnce => "ASSESSED_ACTION_LEAVE_AT_ONCE",
+            Self::EndCluster => "ASSESSED_ACTION_END_CLUSTER",
+            Self::RemoveServices => "ASSESSED_ACTION_REMOVE_SERVICES",
+            Self::GiveUpVolume => "ASSESSED_ACTION_GIVE_UP_VOLUME",
+            Self::UseCopy => "ASSESSED_ACTION_USE_COPY",
+            Self::RemoveCopy => "ASSESSED_ACTION_REMOVE_COPY",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "ASSESSED_ACTION_UNSPECIFIED" => Some(Self::Unspecified),
+            "ASSESSED_ACTION_DRAIN_NODES" => Some(Self::DrainNodes),
+            "ASSESSED_ACTION_DEMOTE_NODES" => Some(Self::DemoteNodes),
+            "ASSESSED_ACTION_REMOVE_NODES" => Some(Self::RemoveNodes),
+            "ASSESSED_ACTION_LEAVE" => Some(Self::Leave),
+            "ASSESSED_ACTION_LEAVE_AT_ONCE" => Some(Self::LeaveAtOnce),
+            "ASSESSED_ACTION_END_CLUSTER" => Some(Self::EndCluster),
+            "ASSESSED_ACTION_REMOVE_SERVICES" => Some(Self::RemoveServices),
+            "ASSESSED_ACTION_GIVE_UP_VOLUME" => Some(Self::GiveUpVolume),
+            "ASSESSED_ACTION_USE_COPY" => Some(Self::UseCopy),
+            "ASSESSED_ACTION_REMOVE_COPY" => Some(Self::RemoveCopy),
+            _ => None,
+        }
+    }
+}
 /// Generated client implementations.
 pub mod control_client {
     #![allow(
@@ -16107,6 +16187,31 @@ pub mod control_client {
                 .insert(GrpcMethod::new("swarmlet.v1.Control", "RequireVolumes"));
             self.inner.unary(req, path, codec).await
         }
+        /// Says what a request would lose, and fails if the request would be refused. It changes nothing.
+        pub async fn assess_losses(
+            &mut self,
+            request: impl tonic::IntoRequest<super::AssessLossesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::AssessLossesResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarmlet.v1.Control/AssessLosses",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("swarmlet.v1.Control", "AssessLosses"));
+            self.inner.unary(req, path, codec).await
+        }
         pub async fn list_certificates(
             &mut self,
             request: impl tonic::IntoRequest<super::ListCertificatesRequest>,
@@ -16486,6 +16591,14 @@ pub mod control_server {
             request: tonic::Request<super::RequireVolumesRequest>,
         ) -> std::result::Result<
             tonic::Response<super::RequireVolumesResponse>,
+            tonic::Status,
+        >;
+        /// Says what a request would lose, and fails if the request would be refused. It changes nothing.
+        async fn assess_losses(
+            &self,
+            request: tonic::Request<super::AssessLossesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::AssessLossesResponse>,
             tonic::Status,
         >;
         async fn list_certificates(
@@ -17905,6 +18018,51 @@ pub mod control_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = RequireVolumesSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/swarmlet.v1.Control/AssessLosses" => {
+                    #[allow(non_camel_case_types)]
+                    struct AssessLossesSvc<T: Control>(pub Arc<T>);
+                    impl<
+                        T: Control,
+                    > tonic::server::UnaryService<super::AssessLossesRequest>
+                    for AssessLossesSvc<T> {
+                        type Response = super::AssessLossesResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::AssessLossesRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Control>::assess_losses(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = AssessLossesSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
@@ -21641,6 +21799,12 @@ pub struct RestoreVolumeRequest {
     /// The client's body is a difference of this length, followed by its base.
     #[prost(uint64, optional, tag = "634")]
     pub difference_bytes: ::core::option::Option<u64>,
+    /// The user has seen the question, so the manager does not repeat it as a note.
+    #[prost(bool, tag = "700")]
+    pub is_answered: bool,
+    /// `set` comes from a question, and not from the user's command.
+    #[prost(bool, tag = "701")]
+    pub is_set_implied: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct MoveVolumeRequest {
@@ -21655,6 +21819,9 @@ pub struct MoveVolumeRequest {
     pub max_stop_ms: u64,
     #[prost(uint64, optional, tag = "490")]
     pub max_wait_ms: ::core::option::Option<u64>,
+    /// The user has seen the question, so the manager does not repeat it as a note.
+    #[prost(bool, tag = "700")]
+    pub is_answered: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct VolumeProgress {

@@ -9,7 +9,7 @@ use swarmlet_core::reboot::{
 use swarmlet_core::state::State;
 
 use super::Hosts;
-use crate::commands::{copies, now};
+use crate::commands::now;
 use crate::output::columns;
 
 /// Refuses a run that would only wait for a repair.
@@ -59,7 +59,8 @@ pub(super) fn text(run: &Run, state: &State, hosts: &Hosts, options: &RebootOpti
         let movable = state
             .tasks_on(&node.id)
             .filter(|task| task.volumes().is_empty() && !is_single_node(state));
-        notes.extend(movable.flat_map(|task| copies::unnamed_data(task, node)));
+        let losses = movable.flat_map(|task| swarmlet_core::losses::unnamed_data(task, node));
+        notes.extend(losses.map(|loss| format!("WARNING: {}", loss.text)));
     }
     let unlisted = state.nodes().filter(|node| !hosts.contains_key(&node.id));
     let unlisted: Vec<_> = unlisted

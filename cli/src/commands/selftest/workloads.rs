@@ -216,6 +216,7 @@ async fn move_volume<'a>(
         replace: false,
         max_stop_ms: u64::try_from(stack.timeout.as_millis())?,
         max_wait_ms: None,
+        is_answered: false,
     };
     let moving = async {
         let (output, frames) = bulk::outlet();

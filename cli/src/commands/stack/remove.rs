@@ -16,6 +16,7 @@ use crate::client::{Client, ClientError, call, repeat};
 use crate::commands::Failures;
 use crate::commands::deploy::outcome::report;
 use crate::commands::guards::{self, Removal, plan_removals};
+use crate::commands::losses;
 use crate::commands::project::{missing, services_of};
 use crate::terminal;
 use crate::waiting::Wait;
@@ -48,6 +49,10 @@ async fn remove(client: &Client, removal: &Removal<'_>, args: &StackRmArgs) -> R
     let files = files_of(client, name).await?;
     let is_empty = services.is_empty() && networks.is_empty() && files.is_empty();
     ensure!(!is_empty, missing(name));
+    let names = Vec::from_iter(services.iter().map(|service| service.id.as_str()));
+    losses::assess(v1::AssessedAction::RemoveServices, &names, client)
+        .await?
+        .print("warning: ");
     if !args.yes {
         let what = consequences(name, &services);
         ensure!(

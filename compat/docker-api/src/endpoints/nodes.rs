@@ -20,6 +20,12 @@ const SPEC: Shape = Object(&[
     ("Availability", Filled(Text)),
 ]);
 
+tokio::task_local! {
+    /// The identifier of the node that a connection has inspected last, and what the client has called it. Docker's clients
+    /// resolve a name and then update by identifier, so the managers could not refuse a name that two nodes have.
+    pub(crate) static LAST_NODE: std::sync::Arc<std::sync::Mutex<Option<(String, String)>>>;
+}
+
 pub(super) async fn list(api: &Api, call: Call) -> Result {
     let filters =
         call.filters()?
@@ -39,10 +45,24 @@ pub(super) async fn list(api: &Api, call: Call) -> Result {
 }
 
 pub(super) async fn inspect(api: &Api, id: &str) -> Result {
-    ok(shown(
-        &api.node(id).await?,
-        &tls_info(&api.cluster().await?),
-    ))
+    let found = api.node(id).await?;
+    // Outside a connection, there is no later request.
+    let _ = LAST_NODE.try_with(|last| {
+        if let Ok(mut last) = last.lock() {
+            *last = Some((found.0.id.to_string(), id.to_owned()));
+        }
+    });
+    ok(shown(&found, &tls_info(&api.cluster().await?)))
+}
+
+/// The name by which this connection has just found the node with an identifier, or else the identifier.
+fn as_named(id: &str) -> String {
+    let last = LAST_NODE
+        .try_with(|last| last.lock().ok()?.take())
+        .ok()
+        .flatten();
+    last.filter(|(found, _)| found == id)
+        .map_or_else(|| id.to_owned(), |(_, name)| name)
 }
 
 pub(super) async fn update(api: &Api, mut call: Call, id: &str) -> Result {
@@ -63,7 +83,7 @@ pub(super) async fn update(api: &Api, mut call: Call, id: &str) -> Result {
         labels: json["Labels"].labels(),
     };
     let request = v1::UpdateNodeRequest {
-        id: id.to_owned(),
+        id: as_named(id),
         expected: call.expected("node")?,
         spec: Some((&spec).into()),
     };
@@ -76,7 +96,7 @@ pub(super) async fn remove(api: &Api, call: Call, id: &str) -> Result {
     // Docker's users can rely on it that `force` never removes a manager.
     let force = call.flag("force") && node.spec.role == Role::Worker;
     let mut request = v1::RemoveNodeRequest {
-        id: node.id.to_string(),
+        id: as_named(id),
         force,
         continues: false,
     };
@@ -84,7 +104,7 @@ pub(super) async fn remove(api: &Api, call: Call, id: &str) -> Result {
         if !swarmlet_proto::node_removal::is_pending(&status) {
             return Err(status.into());
         }
-        request.continues = true;
+        (request.id, request.continues) = (node.id.to_string(), true);
     }
     Ok(call.warned(()))
 }

@@ -141,9 +141,36 @@ pub fn admit_with_files(
     new_files: &[String],
 ) -> Result<(), InvalidSpec> {
     saving::check_copies_stay(&service.spec, spec)?;
-    let all = Vec::from_iter(of_service(state, service));
+    lost_by(state, service, spec, new_files).first().map_or(Ok(()), |data| {
+        Err(InvalidSpec(format!(
+            "{}, and this change would lose it: {}; to discard the data instead, pass --allow-data-loss",
+            data.describe(),
+            data.update_advice(state)
+        )))
+    })
+}
+
+/// A sentence for each anonymous volume that a change with `--allow-data-loss` discards.
+pub(crate) fn discarded(
+    state: &State,
+    service: &Service,
+    spec: &ServiceSpec,
+    new_files: &[String],
+) -> Vec<String> {
+    let lost = lost_by(state, service, spec, new_files).into_iter();
+    lost.map(|data| format!("{}, and this change discards it", data.describe()))
+        .collect()
+}
+
+fn lost_by<'a>(
+    state: &'a State,
+    service: &'a Service,
+    spec: &ServiceSpec,
+    new_files: &[String],
+) -> Vec<AnonymousData<'a>> {
+    let mut all = Vec::from_iter(of_service(state, service));
     if all.is_empty() {
-        return Ok(());
+        return all;
     }
     let spec = crate::defaults::as_applied(state, service, spec, new_files);
     let replicas = spec.mode.replicas();
@@ -152,17 +179,8 @@ pub fn admit_with_files(
         (shrinks && replicas < Some(task.slot))
             || !spec.makes(&task.spec.with_sources_of(&spec.task), &task.ports)
     };
-    match all
-        .iter()
-        .find(|data| ends(data.task) && data.is_lost_with(state, &spec.task))
-    {
-        None => Ok(()),
-        Some(data) => Err(InvalidSpec(format!(
-            "{}, and this change would lose it: {}; to discard the data instead, pass --allow-data-loss",
-            data.describe(),
-            data.update_advice(state)
-        ))),
-    }
+    all.retain(|data| ends(data.task) && data.is_lost_with(state, &spec.task));
+    all
 }
 
 /// Why the tasks of a service must not move to other nodes.

@@ -68,6 +68,7 @@ fn history(text: &str, present: Option<u64>) -> History {
         outdated_until: None,
         incomplete: None,
         is_partial_copy: false,
+        filled_at: None,
         last_backup: None,
     });
     History::new(&listed(text), cluster().as_str(), "my.db", record.as_ref())

@@ -99,6 +99,8 @@ pub fn all(state: &State, now: Timestamp) -> Vec<Finding> {
     }
     found.extend(ports::public_metrics(state));
     found.extend(data::find(state, now));
+    let shared = crate::losses::stacks::shared_databases(state).into_iter();
+    found.extend(shared.map(|(text, remedy)| FindingLevel::Warning.of("volumes", text, remedy)));
     found.extend(aws::find(state, now));
     let names = certificates::wanted(state).into_iter();
     found.extend(names.filter_map(|name| certificate(state, name, now)));

@@ -495,6 +495,36 @@ fn a_lost_member_is_rebuilt_only_while_a_primary_serves() {
 }
 
 #[test]
+fn the_latest_backup_is_not_restored_for_a_lost_or_rebuilt_member() {
+    use crate::losses::{Request, assess};
+    let mut cluster = Cluster::new();
+    let is_refused = |cluster: &Cluster, volume, backup_at| {
+        assess(
+            &cluster.0.state,
+            Request::RestoreLatest { volume, backup_at },
+        )
+        .is_err()
+    };
+    let before = Some(cluster.0.now);
+    assert!(!is_refused(&cluster, "db-2", before));
+    cluster.0.node_is(cluster.host(2), NodeState::Down);
+    assert!(is_refused(&cluster, "db-2", before) && is_refused(&cluster, "db-2", None));
+    assert!(!is_refused(&cluster, "db-1", before) && !is_refused(&cluster, "db-9", before));
+    cluster.remove_host(2);
+    for _ in 0..30 {
+        assert!(is_refused(&cluster, "db-2", before));
+        cluster.run(1);
+    }
+    assert!(cluster.service().primary.empty_volumes.is_empty());
+    // A later backup, or one of earlier data.
+    assert!(
+        !is_refused(&cluster, "db-2", Some(cluster.0.now)) && !is_refused(&cluster, "db-2", None)
+    );
+    cluster.claim(1, Fails);
+    assert!(!is_refused(&cluster, "db-2", before));
+}
+
+#[test]
 fn an_empty_member_gets_no_traffic_if_the_primary_is_lost_during_its_copy() {
     let mut cluster = Cluster::new();
     cluster.remove_host(3);

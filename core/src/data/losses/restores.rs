@@ -1,0 +1,133 @@
+//! What a restore or a move replaces.
+
+use super::{Loss, LossKind};
+use crate::model::{Node, Operation, OperationKind, Timestamp};
+use crate::operations::hostname;
+use crate::primary;
+use crate::rules::members::MemberVolumes;
+use crate::state::State;
+use crate::volumes::{Presence, presence};
+
+/// What the target of an operation has in a volume.
+#[derive(Debug, Clone)]
+pub struct PresentFiles<'a> {
+    /// The volume's name.
+    pub volume: &'a str,
+    /// The number of files.
+    pub files: u64,
+    /// Their size, for people.
+    pub size: String,
+}
+
+/// Why the user most likely wants a lost member back, and no older data.
+pub(super) fn needless(state: &State, name: &str, backup_at: Option<Timestamp>) -> Option<String> {
+    let members = MemberVolumes::of(state, name)
+        .filter(|members| members.incomplete().is_none() && !members.awaits_dump())?;
+    let service = members.service;
+    let primary = primary::serving(state, service)?;
+    let state_of_member = match state.volume(name) {
+        _ if service
+            .primary
+            .empty_volumes
+            .iter()
+            .any(|empty| empty == name) =>
+        {
+            "is being rebuilt from the primary"
+        }
+        None if service.needs_volume(name) => "is being rebuilt from the primary",
+        None => return None,
+        Some(volume) if !state.node(&volume.node).is_some_and(Node::is_ready) => {
+            "is on a host that is lost"
+        }
+        Some(volume)
+            if matches!(
+                presence(state, volume),
+                Presence::Missing | Presence::Replaced
+            ) =>
+        {
+            "is lost"
+        }
+        Some(volume) if backup_at.is_some_and(|at| at < volume.filled()) => {
+            "has got its data after the latest backup"
+        }
+        Some(_) => return None,
+    };
+    Some(format!(
+        "volume {name} {state_of_member}, but service {} needs no restore: {} is its primary, and a restore would discard \
+         all that was written since the backup; to see the members, run `swarmlet service ps {0}`; only to roll the whole \
+         database back, pass --set with a set from `swarmlet cluster backups ls`",
+        service.spec.name,
+        primary.name()
+    ))
+}
+
+pub(super) fn replace_files(
+    state: &State,
+    operation: &Operation,
+    present: &PresentFiles<'_>,
+) -> Vec<Loss> {
+    let PresentFiles {
+        volume,
+        files,
+        size,
+    } = present;
+    let host = operation
+        .target
+        .as_ref()
+        .map(|node| hostname(state, node))
+        .unwrap_or_default();
+    let fate = if operation.kept_as.is_some() {
+        "kept in another volume"
+    } else {
+        "deleted"
+    };
+    let replaced = if operation.kind == OperationKind::Move {
+        let text = format!(
+            "{host} already has a volume {volume} with {files} files ({size}), which the cluster does not use. The move \
+             deletes these files."
+        );
+        LossKind::Note.of(volume, text)
+    } else {
+        LossKind::Data.of(
+            volume,
+            format!("The {files} files ({size}) now in the volume on {host} will be {fate}."),
+        )
+    };
+    let is_left = operation.kind == OperationKind::Restore && operation.source != operation.target;
+    let left = state.volume(volume).filter(|_| is_left);
+    let left = left.map(|left| {
+        LossKind::Data.of(
+            volume,
+            format!("The data on {} is no longer used.", left.hostname),
+        )
+    });
+    (*files > 0)
+        .then_some(replaced)
+        .into_iter()
+        .chain(left)
+        .collect()
+}
+
+pub(super) fn load(state: &State, load: &Operation) -> Vec<Loss> {
+    let name = load.volumes.concat();
+    let Some(members) = MemberVolumes::of(state, &name) else {
+        return vec![LossKind::Data.of(&name, format!("This changes the data of volume {name}."))];
+    };
+    let fate = if load.kept_as.is_some() {
+        "dumped first"
+    } else {
+        "not saved"
+    };
+    let serves = if members.incomplete().is_none() {
+        format!(
+            "Service {} has a primary, and loses all that was written since the backup. ",
+            members.service.spec.name
+        )
+    } else {
+        String::new()
+    };
+    vec![LossKind::Data.of(
+        &members.backup_name(),
+        format!("{serves}The present data is {fate}."),
+    )]
+}

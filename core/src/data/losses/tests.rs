@@ -1,0 +1,156 @@
+use super::*;
+use crate::model::{Mount, MountKind, NAMESPACE_LABEL, NodeState};
+use crate::testing::{World, node, node_id, spec, volume};
+use crate::{command::Command, findings};
+
+const DATABASE: &str = "/var/lib/postgresql/data";
+
+/// `how` has the words `external`, `ro`, `bind`, `nfs=EXPORT`, `subpath=PATH` and `on=HOST`.
+fn of_stack(stack: &str, source: &str, target: &str, how: &str) -> ServiceSpec {
+    let mut spec = spec(&format!("{stack}_db"), 1);
+    spec.labels
+        .insert(NAMESPACE_LABEL.to_owned(), stack.to_owned());
+    let mut mount = Mount {
+        target: target.to_owned(),
+        ..volume(source)
+    };
+    mount.options.volume.labels = spec.labels.clone();
+    for word in how.split_whitespace() {
+        match word.split_once('=').unwrap_or((word, "")) {
+            ("external", _) => mount.options.volume.labels.clear(),
+            ("ro", _) => mount.read_only = true,
+            ("bind", _) => (mount.kind, mount.options) = (MountKind::Bind, Default::default()),
+            ("nfs", export) => {
+                mount.options.volume.driver.options =
+                    [("device".to_owned(), export.to_owned())].into()
+            }
+            ("subpath", path) => mount.options.volume.subpath = path.to_owned(),
+            (_, host) => {
+                spec.task.placement.constraints =
+                    vec![format!("node.hostname=={host}").parse().unwrap()]
+            }
+        }
+    }
+    spec.task.containers[0].mounts = vec![mount];
+    spec
+}
+
+fn put(world: &World, spec: &ServiceSpec) -> &'static str {
+    let request = Request::PutService {
+        spec,
+        new_files: &[],
+        allows_data_loss: true,
+    };
+    match assess(&world.state, request) {
+        Ok(losses) if losses.is_empty() => "accepted",
+        Ok(_) => "warned",
+        Err(refusal) => {
+            assert_eq!(refusal.kind, RefusalKind::SecondWriter);
+            "refused"
+        }
+    }
+}
+
+#[test]
+fn a_stack_does_not_become_the_second_writer_of_a_database() {
+    let slot = "data-{{.Task.Slot}}";
+    let own = "{{.Service.Name}}-data";
+    for (prod, staging, expected) in [
+        (("data", DATABASE, ""), ("data", DATABASE, ""), "refused"),
+        (("data", DATABASE, ""), ("data", "/backup", ""), "refused"),
+        ((slot, DATABASE, ""), (slot, DATABASE, ""), "refused"),
+        ((slot, DATABASE, ""), ("data-1", DATABASE, ""), "refused"),
+        (
+            ("a", DATABASE, "nfs=:/db"),
+            ("b", DATABASE, "nfs=:/db/"),
+            "refused",
+        ),
+        (
+            ("/srv/db", DATABASE, "bind on=n1"),
+            ("/srv/db", DATABASE, "bind"),
+            "refused",
+        ),
+        (
+            ("data", DATABASE, "subpath=a"),
+            ("data", "/all", ""),
+            "refused",
+        ),
+        (
+            ("data", DATABASE, ""),
+            ("data", DATABASE, "external"),
+            "warned",
+        ),
+        (
+            ("data", DATABASE, "external"),
+            ("data", DATABASE, ""),
+            "warned",
+        ),
+        (("data", "/uploads", ""), ("data", "/uploads", ""), "warned"),
+        (
+            ("data", DATABASE, ""),
+            ("data", "/backup", "external"),
+            "accepted",
+        ),
+        (("data", DATABASE, ""), ("data", DATABASE, "ro"), "accepted"),
+        ((own, DATABASE, ""), (own, DATABASE, ""), "accepted"),
+        (
+            ("data", DATABASE, "subpath=a"),
+            ("data", DATABASE, "subpath=ab"),
+            "accepted",
+        ),
+        (
+            ("/srv/db", DATABASE, "bind on=n1"),
+            ("/srv/db", DATABASE, "bind on=n2"),
+            "accepted",
+        ),
+        (
+            ("/srv/files", "/uploads", "bind"),
+            ("/srv/files", "/uploads", "bind"),
+            "accepted",
+        ),
+    ] {
+        let mut world = World::new(2);
+        let first = of_stack("prod", prod.0, prod.1, prod.2);
+        world.create(1, first.clone());
+        // A paused stack keeps its data.
+        world.scale(1, 0);
+        let second = of_stack("staging", staging.0, staging.1, staging.2);
+        assert_eq!(put(&world, &second), expected, "{prod:?} and {staging:?}");
+
+        world.create(2, second.clone());
+        assert!(put(&world, &first) != "refused" && put(&world, &second) != "refused");
+        let found = findings::all(&world.state, world.now);
+        let is_found = found
+            .iter()
+            .any(|finding| finding.text.contains("two writers destroy"));
+        assert_eq!(is_found, expected == "refused", "{prod:?} and {staging:?}");
+    }
+}
+
+#[test]
+fn a_name_of_two_nodes_is_refused_with_both_identifiers() {
+    let mut world = World::new(2);
+    world.node_is(2, NodeState::Down);
+    let mut namesake = node(3);
+    namesake.description.hostname = node(2).description.hostname;
+    let names = [
+        namesake.description.hostname.clone(),
+        node_id(2).to_string(),
+    ];
+    world.ok(Command::AddNode {
+        node: Box::new(namesake),
+    });
+    for action in [NodeAction::Drain, NodeAction::Demote, NodeAction::Remove] {
+        let refusal = assess(&world.state, Request::ChangeNodes(&names[..1], action)).unwrap_err();
+        assert_eq!(refusal.kind, RefusalKind::AmbiguousNode);
+        assert!(
+            [2, 3]
+                .iter()
+                .all(|&number| refusal.text.contains(node_id(number).as_str()))
+        );
+        assert_eq!(
+            assess(&world.state, Request::ChangeNodes(&names[1..], action)),
+            Ok(Vec::new())
+        );
+    }
+}

@@ -1,0 +1,51 @@
+//! Asks `core::losses` before a request changes anything.
+
+use swarmlet_core::losses::{self, NodeAction, Request};
+use swarmlet_core::model::{Availability, Node, NodeSpec, Role, ServiceSpec};
+use swarmlet_core::state::State;
+use swarmlet_proto::losses::refused;
+use tonic::Status;
+
+/// Returns the warnings.
+pub(super) fn check(state: &State, request: Request<'_>) -> Result<Vec<String>, Status> {
+    let losses = losses::assess(state, request).map_err(refused)?;
+    Ok(losses.into_iter().map(|loss| loss.text).collect())
+}
+
+/// Checks a new specification of a service. `new_files` are the secrets and configs that change with it.
+pub(super) fn of_spec(
+    state: &State,
+    spec: &ServiceSpec,
+    new_files: &[String],
+    allows_data_loss: bool,
+) -> Result<Vec<String>, Status> {
+    let request = Request::PutService {
+        spec,
+        new_files,
+        allows_data_loss,
+    };
+    check(state, request)
+}
+
+/// Checks a change of the node that a client has called `name`.
+pub(super) fn of_node(
+    state: &State,
+    name: &String,
+    node: &Node,
+    spec: &NodeSpec,
+) -> Result<(), Status> {
+    let action = if spec.availability == Availability::Drain
+        && node.spec.availability != Availability::Drain
+    {
+        NodeAction::Drain
+    } else if spec.role == Role::Worker && node.spec.role == Role::Manager {
+        NodeAction::Demote
+    } else {
+        return Ok(());
+    };
+    check(
+        state,
+        Request::ChangeNodes(std::slice::from_ref(name), action),
+    )
+    .map(drop)
+}
