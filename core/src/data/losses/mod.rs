@@ -22,7 +22,7 @@
 //! # Invariants
 //!
 //! - A write vanishes only through a request whose answer has named its volume. The careless operator of the simulation
-//!   checks this (`core/tests/simulated/careless`).
+//!   checks this (`core/tests/simulated/mixed/play/operator.rs`).
 //! - A specification that already runs is not refused.
 
 mod nodes;

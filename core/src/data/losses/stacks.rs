@@ -2,18 +2,18 @@
 //!
 //! A stack *claims* the volumes that it declares without `external`, and the paths of hosts that it mounts.
 //!
-//! | the other stack | this stack claims the files | this stack declares them `external` |
+//! | the other service | this stack claims the files | this service does not |
 //! |---|---|---|
-//! | claims them for a database | refused; a warning and a finding if it runs so already | a warning if it is a database, too |
-//! | claims them otherwise | a warning, for a volume | |
-//! | has them as `external` | a warning if both are databases | the same |
+//! | is a database of another stack | refused; a warning and a finding if it runs so already | a warning if it is a database, too |
+//! | is of another stack that claims them | a warning, for a volume | |
+//! | is a database without a stack | a warning if it is a database, too | the same |
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Loss, LossKind, Refusal, RefusalKind};
 use crate::model::{
-    Database, Mount, MountKind, NAMESPACE_LABEL, NodeId, Part, Placeholder, ServiceSpec, printable,
-    template,
+    Database, Mount, MountKind, NAMESPACE_LABEL, NodeId, Part, Placeholder, ServiceSpec,
+    UpdateStatus, printable, template,
 };
 use crate::rules::constraint::all_hold;
 use crate::state::State;
@@ -31,13 +31,24 @@ enum Storage {
     Path(String),
 }
 
-/// A writable mount of a stack's service.
+/// A writable mount of a service.
 struct Writer<'a> {
+    /// It is empty for a service without one.
     stack: &'a str,
     spec: &'a ServiceSpec,
     mount: &'a Mount,
     database: Option<Database>,
     is_claim: bool,
+}
+
+impl Writer<'_> {
+    fn is_database_of_stack(&self) -> bool {
+        self.database.is_some() && !self.stack.is_empty()
+    }
+
+    fn runs(&self) -> bool {
+        self.spec.mode.replicas() != Some(0)
+    }
 }
 
 pub(super) fn assess(state: &State, spec: &ServiceSpec) -> Result<Vec<Loss>, Refusal> {
@@ -46,52 +57,59 @@ pub(super) fn assess(state: &State, spec: &ServiceSpec) -> Result<Vec<Loss>, Ref
         return Ok(Vec::new());
     }
     let (all, mut losses) = (all_writers(state), BTreeMap::new());
+    let mut tolerated = BTreeSet::new();
     for (storage, writer) in &own {
         let others = all.get(storage).map_or(&[][..], Vec::as_slice);
-        let runs_already = others
-            .iter()
-            .any(|other| other.stack == writer.stack && other.is_claim);
-        for other in others
-            .iter()
-            .filter(|other| conflicts(state, storage, writer, other))
-        {
-            let is_claimed_twice = writer.is_claim && other.is_claim;
-            let text = format!("{}: {}", describe(writer, other), remedy(storage));
-            if is_claimed_twice && other.database.is_some() {
-                RefusalKind::SecondWriter.refuse((!runs_already).then(|| text.clone()))?;
+        for (index, other) in others.iter().enumerate() {
+            if !conflicts(state, storage, writer, other) {
+                continue;
             }
+            let advice = || format!("{}: {}", describe(writer, other), remedy(storage));
+            let is_intruder = writer.is_claim && other.is_database_of_stack();
             let is_database_twice = writer.database.and(other.database).is_some();
-            let is_shared = is_claimed_twice
-                && (other.database.is_some() || !matches!(storage, Storage::Path(_)));
-            if is_database_twice || is_shared {
-                let text = if is_claimed_twice {
-                    text
-                } else {
-                    describe(writer, other)
-                };
-                losses.entry(&writer.mount.source).or_insert(text + "\n");
+            if is_intruder && tolerated.insert((storage, index, is_database_twice)) {
+                // Whoever has paused one of two databases has ended their conflict.
+                let must_run = is_database_twice && writer.runs() && other.runs();
+                let runs_already = others.iter().any(|known| {
+                    known.stack == writer.stack
+                        && known.is_claim
+                        && (known.runs() || !must_run)
+                        && conflicts(state, storage, known, other)
+                });
+                RefusalKind::SecondWriter.refuse((!runs_already).then(advice))?;
+            }
+            let is_shared =
+                writer.is_claim && other.is_claim && !matches!(storage, Storage::Path(_));
+            if is_intruder || is_shared || is_database_twice {
+                losses.entry(&writer.mount.source).or_insert_with(|| {
+                    let text = if writer.is_claim {
+                        advice()
+                    } else {
+                        describe(writer, other)
+                    };
+                    text + "\n"
+                });
             }
         }
     }
     Ok(losses
-        .into_values()
-        .map(|text| LossKind::SharedWrites.unnamed(text))
+        .into_iter()
+        .map(|(source, text)| LossKind::SharedWrites.of(source, text))
         .collect())
 }
 
-/// A sentence and a remedy for each database whose files two stacks claim.
+/// A sentence and a remedy for each database whose files another stack claims.
 pub(crate) fn shared_databases(state: &State) -> Vec<(String, &'static str)> {
-    let mut found = BTreeMap::new();
-    for (storage, writers) in &all_writers(state) {
-        let claims = || writers.iter().filter(|writer| writer.is_claim);
-        let Some(database) = claims().find(|writer| writer.database.is_some()) else {
-            continue;
-        };
-        if let Some(writer) = claims().find(|writer| conflicts(state, storage, writer, database)) {
-            let key = (&database.spec.name, &database.mount.source);
-            found
-                .entry(key)
-                .or_insert_with(|| (describe(writer, database), remedy(storage)));
+    let (all, mut found) = (all_writers(state), BTreeMap::new());
+    for (storage, writers) in &all {
+        for database in writers.iter().filter(|it| it.is_database_of_stack()) {
+            let mut claims = writers.iter().filter(|writer| writer.is_claim);
+            if let Some(writer) = claims.find(|it| conflicts(state, storage, it, database)) {
+                found
+                    .entry((&database.spec.name, &database.mount.source))
+                    .or_insert_with(|| (describe(writer, database), remedy(storage)));
+                break;
+            }
         }
     }
     found.into_values().collect()
@@ -102,7 +120,8 @@ fn conflicts(state: &State, storage: &Storage, writer: &Writer<'_>, other: &Writ
     let [own, theirs] =
         [writer, other].map(|writer| writer.mount.options.volume.subpath.trim_matches('/'));
     let is_within = |inner: &str, outer: &str| {
-        outer.is_empty() || format!("{inner}/").starts_with(&format!("{outer}/"))
+        let rest = inner.strip_prefix(outer);
+        outer.is_empty() || rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
     };
     writer.stack != other.stack
         && (is_within(own, theirs) || is_within(theirs, own))
@@ -127,12 +146,15 @@ fn describe(writer: &Writer<'_>, other: &Writer<'_>) -> String {
     } else {
         ""
     };
+    let stack = match other.stack {
+        "" => String::new(),
+        stack => format!(" of stack {stack}"),
+    };
     format!(
-        "service {} writes to {}, where service {} of stack {} keeps {content}{danger}",
+        "service {} writes to {}, where service {}{stack} keeps {content}{danger}",
         writer.spec.name,
         printable(&writer.mount.describe()),
-        other.spec.name,
-        other.stack
+        other.spec.name
     )
 }
 
@@ -147,12 +169,13 @@ fn remedy(storage: &Storage) -> &'static str {
              `external: true`, or read-only"
         }
         Storage::Path(_) => {
-            "give each stack its own path, mount it read-only, or keep the services on different nodes with constraints"
+            "give each stack its own path, mount it read-only, or keep the services on different nodes with constraints; \
+             to share the files on purpose, create a Docker volume that binds the path, and declare it `external: true`"
         }
     }
 }
 
-/// Includes the specifications that wait for their turn in a deployment.
+/// Includes the specifications that wait for their turn in a deployment, and those to which an update may roll back.
 fn all_writers(state: &State) -> BTreeMap<Storage, Vec<Writer<'_>>> {
     let mut all = BTreeMap::<_, Vec<_>>::new();
     for service in state
@@ -168,7 +191,14 @@ fn all_writers(state: &State) -> BTreeMap<Storage, Vec<Writer<'_>>> {
                         .find(|deployment| deployment.number == gate.deployment)?
                         .spec_of(&service.spec.name)
                 });
-        for (storage, writer) in [&service.spec].into_iter().chain(waiting).flat_map(writers) {
+        let is_paused = service
+            .update_status
+            .as_ref()
+            .is_some_and(UpdateStatus::is_paused);
+        let previous = service.previous_spec.as_deref();
+        let previous = previous.filter(|_| service.is_updating() || is_paused);
+        let specs = [&service.spec].into_iter().chain(waiting).chain(previous);
+        for (storage, writer) in specs.flat_map(writers) {
             all.entry(storage).or_default().push(writer);
         }
     }
@@ -176,9 +206,7 @@ fn all_writers(state: &State) -> BTreeMap<Storage, Vec<Writer<'_>>> {
 }
 
 fn writers(spec: &ServiceSpec) -> Vec<(Storage, Writer<'_>)> {
-    let Some(stack) = spec.labels.get(NAMESPACE_LABEL) else {
-        return Vec::new();
-    };
+    let stack = spec.labels.get(NAMESPACE_LABEL);
     let (databases, mut writers) = (spec.databases(), Vec::new());
     for mount in spec.task.written_data() {
         let slots = spec
@@ -190,16 +218,28 @@ fn writers(spec: &ServiceSpec) -> Vec<(Storage, Writer<'_>)> {
             (1..=slots.clamp(1, MAX_SLOTS)).filter_map(|slot| storages(spec, mount, slot));
         writers.extend(storages.flatten().map(|storage| {
             let writer = Writer {
-                stack,
+                stack: stack.map_or("", String::as_str),
                 spec,
                 mount,
                 database: databases.get(mount.source.as_str()).copied(),
-                is_claim: mount.kind == MountKind::Bind
-                    || mount.options.volume.labels.get(NAMESPACE_LABEL) == Some(stack),
+                is_claim: stack.is_some()
+                    && (mount.kind == MountKind::Bind
+                        || mount.options.volume.labels.get(NAMESPACE_LABEL) == stack),
             };
             (storage, writer)
         }));
     }
+    // A service may mount the same files at many targets.
+    let mut seen = BTreeSet::new();
+    writers.retain(|(storage, writer)| {
+        let (mount, is_database) = (writer.mount, writer.database.is_some());
+        seen.insert((
+            storage.clone(),
+            &mount.options.volume.subpath,
+            writer.is_claim,
+            is_database,
+        ))
+    });
     writers
 }
 

@@ -83,7 +83,7 @@ fn a_stack_does_not_become_the_second_writer_of_a_database() {
         (
             ("data", DATABASE, "external"),
             ("data", DATABASE, ""),
-            "warned",
+            "refused",
         ),
         (("data", "/uploads", ""), ("data", "/uploads", ""), "warned"),
         (
@@ -117,14 +117,52 @@ fn a_stack_does_not_become_the_second_writer_of_a_database() {
         let second = of_stack("staging", staging.0, staging.1, staging.2);
         assert_eq!(put(&world, &second), expected, "{prod:?} and {staging:?}");
 
+        world.scale(1, 1);
         world.create(2, second.clone());
         assert!(put(&world, &first) != "refused" && put(&world, &second) != "refused");
         let found = findings::all(&world.state, world.now);
         let is_found = found
             .iter()
             .any(|finding| finding.text.contains("two writers destroy"));
-        assert_eq!(is_found, expected == "refused", "{prod:?} and {staging:?}");
+        let is_claimed_by_prod = staging.2 == "external" && staging.1 == DATABASE;
+        assert_eq!(
+            is_found,
+            expected == "refused" || is_claimed_by_prod,
+            "{prod:?} and {staging:?}"
+        );
     }
+}
+
+#[test]
+fn only_a_conflict_that_exists_is_tolerated() {
+    for (source, prod, apart, together) in [
+        ("/srv/db", "bind on=n1", "bind on=n2", "bind"),
+        ("data", "subpath=prod", "subpath=staging", "subpath=prod"),
+    ] {
+        let mut world = World::new(2);
+        world.create(1, of_stack("prod", source, DATABASE, prod));
+        world.create(2, of_stack("staging", source, DATABASE, apart));
+        let changed = of_stack("staging", source, DATABASE, together);
+        assert_eq!(put(&world, &changed), "refused", "{together}");
+    }
+}
+
+#[test]
+fn a_paused_database_does_not_start_beside_another_one_on_its_files() {
+    let mut world = World::new(2);
+    let [prod, staging] = ["prod", "staging"].map(|stack| of_stack(stack, "data", DATABASE, ""));
+    world.create(1, prod.clone());
+    world.create(2, staging.clone());
+    world.scale(2, 0);
+    assert_eq!(
+        [put(&world, &prod), put(&world, &staging)],
+        ["warned", "refused"]
+    );
+    world.scale(1, 0);
+    assert_eq!(
+        [put(&world, &prod), put(&world, &staging)],
+        ["warned", "warned"]
+    );
 }
 
 #[test]
