@@ -54,6 +54,9 @@ pub(crate) struct Finding {
     /// Whether no engine answers on the host. `up --docker` then installs or starts one.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) engine_unavailable: bool,
+    /// Whether the host's Auto Scaling group terminates drained hosts. `reboot` then refuses.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) terminates_drained: Option<bool>,
 }
 
 impl Finding {
@@ -110,6 +113,7 @@ impl Finding {
             elsewhere: false,
             outage: false,
             engine_unavailable: false,
+            terminates_drained: None,
             level,
             subject: subject.to_owned(),
             found: found.into(),

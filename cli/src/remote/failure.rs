@@ -77,6 +77,11 @@ pub(super) fn explain(host: &SshHost, code: Option<i32>, said: &str) -> Failure 
              root"
                 .to_owned(),
         )
+    } else if has("sudo") && (has("I'm afraid I can't do that") || has("not in the sudoers file")) {
+        (
+            "sudo does not allow this user",
+            "allow sudo without a password for this user (NOPASSWD in /etc/sudoers.d), or connect as root".to_owned(),
+        )
     } else if has("sudo: not found") || has("sudo: command not found") {
         (
             "sudo is not installed",
@@ -157,6 +162,12 @@ mod tests {
             1,
             "sudo: unable to resolve host h: Name or service not known\nsudo: a password is required\n",
             "sudo asks for a password: allow sudo without a password for this user (NOPASSWD in \
+             /etc/sudoers.d), or connect as root",
+        );
+        check(
+            1,
+            "sudo: I'm sorry guest. I'm afraid I can't do that\n",
+            "sudo does not allow this user: allow sudo without a password for this user (NOPASSWD in \
              /etc/sudoers.d), or connect as root",
         );
         check(

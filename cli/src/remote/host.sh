@@ -116,11 +116,21 @@ uninstall() {
     rm -f "$own".up-*
 }
 
+# Whether a process has the lock of dpkg or rpm, as unattended-upgrades does.
+installs_packages() {
+    holders=$(sed -n "s/^.* WRITE  *//p" /proc/locks | cut -d " " -f 1 | sort -u)
+    for holder in $holders; do
+        readlink /proc/"$holder"/fd/* 2>/dev/null | grep -qE "/dpkg/lock(-frontend)?$|/[.]rpm[.]lock$" && return
+    done
+    return 1
+}
+
 boot() {
     # A login script may have left a line open.
     echo
     echo "boot-id $(cat /proc/sys/kernel/random/boot_id)"
     [ ! -e "$lock" ] || flock -n "$lock" true || echo "busy yes"
+    ! installs_packages || echo "busy yes"
     echo "reboot-required $(reboot_required)"
     ! systemctl --quiet is-enabled swarmlet 2>/dev/null || echo "enabled yes"
     info
@@ -129,9 +139,15 @@ boot() {
 # Runs a command of the user. It writes to a file, so that a broken connection does not end a package manager halfway.
 execute() {
     copy=$(mktemp) || return
-    DEBIAN_FRONTEND=noninteractive flock -o "$lock" sh -c "$(printf %b "$1")" >>"$copy" 2>&1 &
+    (
+        DEBIAN_FRONTEND=noninteractive flock -o "$lock" sh -c "$(printf %b "$1")"
+        status=$?
+        # The tail of the Rust coreutils makes no last read when the process has ended.
+        sleep 1
+        exit "$status"
+    ) >>"$copy" 2>&1 &
     child=$!
-    tail -n +1 -f --pid "$child" "$copy" | sed -u "s/^/output: /"
+    tail -n +1 -f -s 0.2 --pid "$child" "$copy" | sed -u "s/^/output: /"
     wait "$child"
     status=$?
     clean

@@ -95,6 +95,16 @@ impl Node {
         since.parse().ok().map(Timestamp)
     }
 
+    /// Whether `swarmlet reboot` has drained it, and no user before that.
+    pub(crate) fn is_drained_for_reboot(&self) -> bool {
+        let turn = self
+            .spec
+            .labels
+            .get(Self::REBOOT)
+            .filter(|_| self.spec.availability == Availability::Drain);
+        turn.is_some_and(|turn| !turn.split(' ').any(|word| word == "was=drain"))
+    }
+
     /// Whether its heartbeats arrive.
     #[must_use]
     pub fn is_ready(&self) -> bool {

@@ -4,7 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use super::{format_1, volume};
-use crate::model::{Attachment, Availability, Node, NodeState, Resources, Task};
+use crate::model::{
+    Attachment, Availability, Node, NodeState, Resources, Service, ServiceMode, Task,
+};
 use crate::state::{Load, State, host_ports};
 
 /// Why a node cannot hold a task.
@@ -43,7 +45,10 @@ impl fmt::Display for Obstacle {
 
 /// Checks whether a node can hold a task that was just placed on it.
 pub(crate) fn check(state: &State, node: &Node, task: &Task) -> Result<(), Obstacle> {
-    if !(node.is_ready() && is_exempt_from_drain(state, node, task)) {
+    if !(node.is_ready()
+        && (is_exempt_from_drain(state, node, task)
+            || may_restart_before_reboot(state, node, task)))
+    {
         takes(node, task)?;
     }
     if state.is_format_1() && !format_1::suits(node, task) {
@@ -65,6 +70,17 @@ pub(crate) fn is_exempt_from_drain(state: &State, node: &Node, task: &Task) -> b
             .drain_exemption(task.slot)
     };
     node.spec.availability == Availability::Drain && exemption() == Some(&node.id)
+}
+
+/// Whether a node that `swarmlet reboot` has drained may start a replica that no other node can run. The reboot may wait for
+/// the health of that replica's clients.
+pub(crate) fn may_restart_before_reboot(state: &State, node: &Node, task: &Task) -> bool {
+    let is_replica = |service: &Service| {
+        matches!(service.spec.mode, ServiceMode::Replicated { .. }) && !service.spec.has_standbys()
+    };
+    node.is_drained_for_reboot()
+        && super::is_in_force(state, super::RESTARTS_BEFORE_REBOOT)
+        && state.service(&task.service).is_some_and(is_replica)
 }
 
 /// Checks what does not depend on the node's other tasks.

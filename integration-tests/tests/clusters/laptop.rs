@@ -177,8 +177,16 @@ fn obstacles_are_named(cluster: &Cluster, machines: &[Machine<'_>], computer: &C
         assert!(said.contains(part), "{part:?} is missing: {said}");
     }
     let guest = up(computer, &["guest@10.0.0.1"]).unwrap();
-    let reason = "Error: guest@10.0.0.1: sudo asks for a password\n       -> allow sudo without";
-    assert!(guest.stderr.contains(reason), "{guest:?}");
+    // The original sudo asks even a user whom it does not know. sudo-rs does not.
+    let says = |reason| {
+        guest.stderr.contains(&format!(
+            "Error: guest@10.0.0.1: sudo {reason}\n       -> allow sudo without"
+        ))
+    };
+    assert!(
+        says("asks for a password") || says("does not allow this user"),
+        "{guest:?}"
+    );
 
     cluster.hosts.connect(&cluster.hosts[2]).unwrap();
     cluster.hosts[1].signal(other, Signal::KILL).unwrap();

@@ -16,6 +16,8 @@ pub struct Group {
     pub name: String,
     /// Whether it replaces instances that a load balancer finds unhealthy.
     pub checks_targets: bool,
+    /// Whether a process is suspended without which it replaces no unhealthy instance.
+    pub keeps_unhealthy: bool,
     /// The ARNs of the attached target groups.
     pub target_groups: Vec<String>,
 }
@@ -91,6 +93,12 @@ impl Client {
         let group = Group {
             name,
             checks_targets: answer.one("HealthCheckType")?.contains("ELB"),
+            keeps_unhealthy: answer.all("ProcessName").iter().any(|name| {
+                matches!(
+                    name.as_str(),
+                    "HealthCheck" | "ReplaceUnhealthy" | "Terminate"
+                )
+            }),
             target_groups: answer.all("TargetGroupARNs/member"),
         };
         Ok(Some((group, answer)))

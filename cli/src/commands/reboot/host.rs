@@ -8,6 +8,7 @@ use swarmlet_core::reboot::BootFacts;
 use tokio::time::timeout;
 
 use crate::commands::up::facts::Facts;
+use crate::output::finding::Finding;
 use crate::remote::{Failure, Session, SshHost, Target, managers, network_name};
 
 /// Time for a login, the daemon's answer and the package manager's.
@@ -100,10 +101,24 @@ pub(super) async fn inspect(ssh: &SshHost) -> Result<InspectedHost, Failure> {
                 .ok_or_else(|| failure("the host reports no boot ID"))?
                 .to_owned(),
             requires_reboot: value("reboot-required ") != Some("no"),
+            is_reboot_due: value("reboot-required ") == Some("yes"),
             is_busy: value("busy ").is_some(),
         },
         starts_at_boot: value("enabled ").is_some(),
     })
+}
+
+/// The finding of `doctor` that the host's Auto Scaling group would terminate it during its drain.
+pub(super) async fn terminating_group(ssh: &SshHost) -> Result<Option<Finding>, Failure> {
+    let answer = Session::start(ssh)?.run("doctor").await?;
+    // Releases before 0.6 have no field for it, but the same option of AWS's command line.
+    let is_it = |finding: &Finding| {
+        let is_of_older_release = || finding.remedy.ends_with("--health-check-type EC2");
+        finding
+            .terminates_drained
+            .unwrap_or_else(is_of_older_release)
+    };
+    Ok(Finding::read_all(&answer.text).into_iter().find(is_it))
 }
 
 /// Runs the user's command, and prints its output.

@@ -89,6 +89,7 @@ pub(crate) async fn run(args: &RebootArgs, target: &Target) -> Result<ExitCode> 
         .collect();
     print(&plan::text(&run, &view.state, &hosts, &options))?;
     plan::check(&run, &view)?;
+    plan::check_groups(&run, &view.state, &hosts).await?;
     if run.clone().next(&view, now())? == Step::Finish {
         eprintln!("No host needs a reboot.");
         return Ok(ExitCode::SUCCESS);

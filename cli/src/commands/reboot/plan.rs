@@ -1,6 +1,7 @@
 //! The plan that `reboot` prints before it asks.
 
-use anyhow::{Result, bail};
+use anyhow::{Result, anyhow, bail};
+use futures_util::future::join_all;
 use swarmlet_core::model::{Availability, Node, printable};
 use swarmlet_core::reboot::{
     BootFacts, ClusterView, Obstacle, RebootOptions, Run, Turn, before_drain, impacts,
@@ -11,6 +12,7 @@ use swarmlet_core::state::State;
 use super::Hosts;
 use crate::commands::now;
 use crate::output::columns;
+use crate::output::finding::Finding;
 
 /// Refuses a run that would only wait for a repair.
 pub(super) fn check(run: &Run, view: &ClusterView) -> Result<()> {
@@ -28,6 +30,31 @@ pub(super) fn check(run: &Run, view: &ClusterView) -> Result<()> {
                 obstacle.advice().unwrap_or_default(),
             );
             bail!("nothing was changed, because the reboot of {name} needs {obstacle}: {advice}");
+        }
+    }
+    Ok(())
+}
+
+/// Refuses to drain an instance that its group would then terminate.
+pub(super) async fn check_groups(run: &Run, state: &State, hosts: &Hosts) -> Result<()> {
+    let instances = pending(run, state)
+        .into_iter()
+        .filter(|node| node.lifecycle.instance.is_some());
+    let checks = instances.map(async |node| {
+        (
+            node,
+            super::host::terminating_group(&hosts[&node.id].ssh).await,
+        )
+    });
+    for (node, checked) in join_all(checks).await {
+        let name = &node.description.hostname;
+        let finding = checked.map_err(|failure| {
+            anyhow!("nothing was changed, because {name} cannot be checked: {failure}")
+        })?;
+        if let Some(Finding { found, remedy, .. }) = finding {
+            bail!(
+                "nothing was changed, because {name} would be terminated: {found}; first run `{remedy}`"
+            );
         }
     }
     Ok(())
@@ -86,7 +113,7 @@ fn work(run: &Run, state: &State, node: &Node, host: &BootFacts) -> String {
     let turn = Turn::of(node).filter(|turn| !turn.is_void(state, node, now()));
     let middle = match (run.needs_command(host), run.needs_reboot(host)) {
         (true, true) => "run the command, reboot",
-        (true, false) if run.has_rebooted(host) => "run the command (already rebooted)",
+        (true, false) if run.has_rebooted(host) => "run the command, reboot again if required",
         (true, false) => "run the command, reboot if required",
         (false, true) => "reboot",
         (false, false) if turn.is_some() => "wait for the node",

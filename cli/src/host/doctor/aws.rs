@@ -79,11 +79,19 @@ async fn check(
     if let Some(group) = client.group(&instance).await? {
         let name = &group.name;
         if group.checks_targets {
-            findings.push(Finding::warning(
+            let finding = Finding::warning(
                 SUBJECT,
-                format!("the group {name} has the health check type ELB: it terminates hosts that are drained or cannot bind a port"),
-                format!("aws autoscaling update-auto-scaling-group --auto-scaling-group-name {name} --health-check-type EC2"),
-            ));
+                format!(
+                    "the group {name} has the health check type ELB: it terminates hosts that are drained or cannot bind a port"
+                ),
+                format!(
+                    "aws autoscaling update-auto-scaling-group --auto-scaling-group-name {name} --health-check-type EC2"
+                ),
+            );
+            findings.push(Finding {
+                terminates_drained: Some(!group.keeps_unhealthy),
+                ..finding
+            });
         }
         if !client.hooks(&group).await?.iter().any(|hook| hook == HOOK) {
             findings.push(Finding::warning(

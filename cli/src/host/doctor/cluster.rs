@@ -49,6 +49,7 @@ pub(super) fn shown(found: findings::Finding, own: Option<&NodeId>) -> Option<Fi
         elsewhere: found.node.is_none_or(|node| own != Some(&node)),
         outage: found.is_outage,
         engine_unavailable: false,
+        terminates_drained: None,
         subject: found.check,
         found: found.text,
         remedy: found.remedy,

@@ -17,7 +17,8 @@
 //! - At most one node is past its claim. Its turn ends only when the replicas that were healthy are so again.
 //! - A manager goes down only while all others vote. A replica goes down only while those on other nodes are healthy.
 //!   Both are checked before the drain, before `--run`, and before the reboot.
-//! - The boot ID is recorded before the reboot, and a host obeys only while it has that ID. No host reboots twice.
+//! - The boot ID is recorded before the reboot, and a host obeys only while it has that ID. No host reboots twice, unless it
+//!   says that later updates require it.
 //! - A container counts as healthy after a reboot only once its node has reported a new process.
 //! - A node ends with its earlier availability, unless a user has chosen another one meanwhile.
 //!
@@ -27,13 +28,16 @@
 //! |---|---|
 //! | the command is interrupted, a wait times out, or `--run` fails | the host keeps its turn, and the next run begins there |
 //! | the command is interrupted during `--run` | the host completes it. The next run waits for that, and runs it again. |
-//! | the run is repeated with another `--run` | finished hosts are drained for it, but do not reboot again |
+//! | the run is repeated with another `--run` | finished hosts are drained for it, and reboot again only if they require it |
 //! | a second run starts | it takes over the turn that its plan has shown. A run that sees any other turn stops. |
 //! | a record is older than four days | only its earlier availability counts. No other record depends on a clock. |
 //! | the command's manager reboots, or the quorum is lost | the command connects again, and decides nothing without a leader |
 //! | the command's own host reboots | that host is the last one, and stays drained until the command is repeated |
 //! | a deployment, a job, a backup, a move or a restore is under way | the drain waits. After it, only the last three delay the reboot: an update may need the drained node. |
-//! | a user ends the drain, or removes the label or the node | the run stops |
+//! | a user ends the drain, or removes the node | the run stops |
+//! | a user removes the label of the turn | the run stops, and the next one begins anew |
+//! | a task that can run nowhere else ends during the drain | it starts again on the drained node (`scheduler/filter.rs`) |
+//! | the cloud announces the termination of the host | it does not reboot, so that its volumes can move |
 //! | the node was paused | it is active until the replicas that need it have started |
 //! | the cluster has one node | it is not drained, which would only lengthen the outage |
 
@@ -79,7 +83,9 @@ pub struct BootFacts {
     pub boot_id: String,
     /// Whether its updates need a reboot, or it cannot tell.
     pub requires_reboot: bool,
-    /// Whether a command of `--run` is still running.
+    /// Whether its updates are known to need a reboot.
+    pub is_reboot_due: bool,
+    /// Whether a command of `--run`, or a package manager, is still running.
     pub is_busy: bool,
 }
 

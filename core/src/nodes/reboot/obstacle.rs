@@ -3,7 +3,7 @@
 use std::fmt;
 
 use super::{ClusterView, Turn, hostname, is_single_node, replicas};
-use crate::model::{DeploymentState, Node, Role, Service, Task};
+use crate::model::{DeploymentState, Node, NoticeKind, Role, Service, Task};
 use crate::primary::{DrainProgress, drain_progress};
 use crate::rules::work::is_work;
 use crate::scheduler::engine_answers;
@@ -90,7 +90,9 @@ impl fmt::Display for Obstacle {
                 write!(f, "another member of {service} to take over as the primary")
             }
             Self::Balancers => f.write_str("external load balancers to notice (--balancer-delay)"),
-            Self::Command => f.write_str("the --run command of an earlier reboot to end"),
+            Self::Command => {
+                f.write_str("a package manager, or the --run command of an earlier reboot, to end")
+            }
             Self::Boot => f.write_str("the host to boot"),
             Self::Settling => f.write_str("the replicas to stay healthy"),
         }
@@ -127,7 +129,10 @@ pub(super) fn before_shutdown(view: &ClusterView, node: &Node, turn: &Turn) -> O
             Some(unhealthy(service, Some(&first.name)))
         })
     };
-    other_manager(view, node)
+    let is_terminating = node.noticed() == Some(NoticeKind::Termination);
+    is_terminating
+        .then(|| Obstacle::Notice(hostname(node)))
+        .or_else(|| other_manager(view, node))
         .or_else(|| operation(state))
         .or_else(|| unfinished_drain(state, node))
         .or_else(|| second_replica(state, node))

@@ -15,6 +15,9 @@ pub(super) const TURN_LABEL: &str = Node::REBOOT;
 /// The label with the finished work of all hosts. One node has it between turns, so one write ends a run.
 pub(super) const PROGRESS_LABEL: &str = "swarmlet.rebooted";
 
+/// Precedes the node's ID in its progress while it has a turn. Without the turn, it shows that a user has given the run up.
+const OPEN: &str = "open:";
+
 /// A run can be continued after a weekend, but the run of the next week reboots all hosts again.
 const LIFETIME: Duration = Duration::from_secs(4 * 24 * 3600);
 
@@ -198,12 +201,18 @@ impl Progress {
     fn of(node: &Node, now: Timestamp) -> Option<Self> {
         let mut words = node.spec.labels.get(PROGRESS_LABEL)?.split(' ');
         let since = Timestamp(words.next()?.strip_prefix("since=")?.parse().ok()?);
-        let entries = words.map(str::to_owned).collect();
+        let entries = words
+            .filter(|word| !word.starts_with(OPEN))
+            .map(str::to_owned)
+            .collect();
         (now <= since.after(LIFETIME)).then_some(Self { since, entries })
     }
 
-    /// Adds the labels that have not expired.
+    /// Adds the labels that have not expired, unless their run was given up.
     pub(super) fn read(&mut self, state: &State, now: Timestamp) {
+        if state.nodes().any(is_given_up) {
+            return;
+        }
         for stored in state
             .nodes()
             .filter_map(|node| Self::of(node, now))
@@ -214,13 +223,17 @@ impl Progress {
         }
     }
 
-    /// A node whose label has expired, or adds nothing to that of another node.
+    /// A node whose label has expired, was given up, or adds nothing to that of another node.
     pub(super) fn superfluous(state: &State, now: Timestamp) -> Option<&Node> {
         let labelled = || {
             state
                 .nodes()
                 .filter(|node| node.spec.labels.contains_key(PROGRESS_LABEL))
         };
+        if state.nodes().any(is_given_up) {
+            // The sign of that goes last.
+            return labelled().min_by_key(|node| is_given_up(node));
+        }
         labelled().find(|node| {
             let mut others = labelled()
                 .filter(|other| other.id != node.id)
@@ -231,7 +244,12 @@ impl Progress {
     }
 
     pub(super) fn is_stored(&self, node: &Node) -> bool {
-        node.spec.labels.get(PROGRESS_LABEL) == Some(&self.to_string())
+        node.spec.labels.get(PROGRESS_LABEL) == Some(&self.during_turn(node))
+    }
+
+    /// The label of a node whose turn is past its claim.
+    pub(super) fn during_turn(&self, node: &Node) -> String {
+        format!("{self} {OPEN}{}", node.id)
     }
 
     pub(super) fn has_rebooted(&self, node: &NodeId) -> bool {
@@ -258,6 +276,14 @@ impl fmt::Display for Progress {
             .iter()
             .try_for_each(|entry| write!(f, " {entry}"))
     }
+}
+
+fn is_given_up(node: &Node) -> bool {
+    let (labels, mark) = (&node.spec.labels, format!(" {OPEN}{}", node.id));
+    !labels.contains_key(TURN_LABEL)
+        && labels
+            .get(PROGRESS_LABEL)
+            .is_some_and(|progress| progress.ends_with(&mark))
 }
 
 /// The hash is too short to confirm a guessed password.

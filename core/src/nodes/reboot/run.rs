@@ -26,6 +26,8 @@ pub struct Run {
     /// The turns that existed at the start, with their runs.
     inherited: BTreeSet<(NodeId, u64)>,
     progress: Progress,
+    /// The hosts whose reboot this run has seen, or has taken over. Whatever they say, they do not reboot again.
+    just_rebooted: BTreeSet<NodeId>,
     current: Option<TurnTimers>,
     /// The host that has answered since the last step.
     inspected: Option<NodeId>,
@@ -87,6 +89,7 @@ impl Run {
             hosts,
             inherited,
             progress,
+            just_rebooted: BTreeSet::new(),
             current: None,
             inspected: None,
             has_rebalanced: false,
@@ -115,7 +118,10 @@ impl Run {
     /// With `--if-required`, the answer may change after `--run`.
     #[must_use]
     pub fn needs_reboot(&self, host: &BootFacts) -> bool {
-        !self.has_rebooted(host) && (host.requires_reboot || !self.options.if_required)
+        if self.has_rebooted(host) {
+            return host.is_reboot_due && !self.just_rebooted.contains(&host.node);
+        }
+        host.requires_reboot || !self.options.if_required
     }
 
     /// The hosts that have yet to go down.
@@ -130,6 +136,7 @@ impl Run {
         if let Some(host) = self.hosts.iter_mut().find(|host| host.node == facts.node) {
             if host.boot_id != facts.boot_id {
                 self.progress.note_reboot(&facts.node);
+                self.just_rebooted.insert(facts.node.clone());
             }
             self.inspected = Some(facts.node.clone());
             *host = facts;
@@ -204,7 +211,7 @@ impl Run {
             return Err(RebootError::OtherRun(hostname(node)));
         }
         if turn.is_void(state, node, self.started_at) {
-            return Ok(without_label(node, TURN_LABEL));
+            return Ok(self.update(node, None, node.spec.availability));
         }
         let host = self.host(node)?;
         let mut availability = node.spec.availability;
@@ -397,8 +404,11 @@ impl Run {
         spec.labels.remove(TURN_LABEL);
         spec.labels
             .extend(turn.map(|turn| (TURN_LABEL.to_owned(), turn.to_string())));
-        spec.labels
-            .insert(PROGRESS_LABEL.to_owned(), self.progress.to_string());
+        let progress = match turn {
+            Some(turn) if turn.phase > Phase::Claimed => self.progress.during_turn(node),
+            _ => self.progress.to_string(),
+        };
+        spec.labels.insert(PROGRESS_LABEL.to_owned(), progress);
         Step::Update(node.id.clone(), spec)
     }
 }

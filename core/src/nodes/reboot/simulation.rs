@@ -115,6 +115,7 @@ impl Simulation {
             node: node.clone(),
             boot_id: format!("{node}-{}", host.boots),
             requires_reboot: host.requires_reboot,
+            is_reboot_due: host.requires_reboot,
             is_busy: false,
         })
     }

@@ -169,6 +169,79 @@ fn another_command_runs_on_finished_hosts_without_a_second_reboot() {
 }
 
 #[test]
+fn a_finished_host_reboots_again_if_it_requires_that() {
+    let mut simulation = half_done();
+    simulation
+        .hosts
+        .get_mut(&node_id(2))
+        .unwrap()
+        .requires_reboot = true;
+    simulation.options.if_required = true;
+    simulation.complete();
+    assert_eq!(simulation.boots(), [1, 2]);
+}
+
+#[test]
+fn a_run_that_was_given_up_leaves_no_progress() {
+    let mut simulation = half_done();
+    let node = simulation.world.state.node(&node_id(1)).unwrap();
+    let (id, expected, mut spec) = (node.id.clone(), node.version, node.spec.clone());
+    spec.labels.remove(TURN_LABEL);
+    spec.availability = Active;
+    simulation
+        .world
+        .ok(crate::command::Command::UpdateNode { id, expected, spec });
+    simulation.pass(10);
+    simulation.complete();
+    assert_eq!(simulation.boots(), [1, 2]);
+}
+
+#[test]
+fn a_task_that_can_run_nowhere_else_restarts_on_the_drained_host() {
+    let mut simulation = half_done();
+    let here = |simulation: &Simulation| {
+        let node = node_id(1);
+        let tasks = simulation
+            .world
+            .state
+            .tasks_on(&node)
+            .filter(|task| task.is_live());
+        Vec::from_iter(tasks.map(|task| {
+            (
+                task.service_name.clone(),
+                task.status.state,
+                task.id.clone(),
+            )
+        }))
+    };
+    let [(_, _, ended)] = &here(&simulation)[..] else {
+        panic!("only `store` stays");
+    };
+    simulation.world.report(ended, TaskState::Failed);
+    simulation.pass(15);
+    let restarted = here(&simulation);
+    assert!(
+        matches!(&restarted[..], [(name, TaskState::Running, id)] if name == "store" && id != ended),
+        "{restarted:?}"
+    );
+    simulation.pass(15);
+    assert_eq!(here(&simulation), restarted);
+    simulation.complete();
+}
+
+#[test]
+fn a_host_that_terminates_does_not_reboot() {
+    let mut simulation = half_done();
+    simulation
+        .world
+        .notice(1, Some(crate::model::NoticeKind::Termination));
+    let mut run = simulation.start().unwrap();
+    let waits = |step: &Step| matches!(step, Step::Wait(Obstacle::Notice(_)));
+    simulation.play_until(&mut run, waits).unwrap();
+    assert_eq!(simulation.boots(), [0, 1]);
+}
+
+#[test]
 fn an_old_record_skips_no_host_but_restores_the_availability() {
     let mut simulation = half_done();
     simulation.world.pass(Duration::from_secs(21 * 24 * 3600));

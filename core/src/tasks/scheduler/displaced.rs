@@ -61,6 +61,8 @@ pub(crate) fn displacement<'a>(state: &'a State, task: &Task) -> Option<Displace
     } else if node.spec.availability == Availability::Drain
         && !may_finish(state, node, task)
         && !is_exempt_from_drain(state, node, task)
+        && (task.status.state >= TaskState::Running
+            || !super::filter::restarts_before_reboot(state, node, task))
     {
         Some(Displacement::Drained(name))
     } else if !meets_constraints(node, &task.spec) {

@@ -143,8 +143,25 @@ pub(super) fn staying(state: &State, node: &Node, task: &Task) -> Result<(), Ref
         Some(_) if placement::is_exempt_from_drain(state, node, task) => {
             by_nature(node, &task.spec)
         }
+        None if restarts_before_reboot(state, node, task) => by_nature(node, &task.spec),
         Some(_) | None => lasting(node, task),
     }
+}
+
+/// Whether a slot that has no other task is down for as long as this node is drained for its reboot.
+pub(super) fn restarts_before_reboot(state: &State, node: &Node, task: &Task) -> bool {
+    let can_run = |other: &Node| {
+        let load = state.load(&other.id);
+        lasting(other, task).is_ok()
+            && crate::rules::volume::may_run_on(state, &other.id, task)
+            && placement::fits(other, &load, load.of_service(&task.service), task).is_ok()
+    };
+    node.is_ready()
+        && placement::may_restart_before_reboot(state, node, task)
+        && state
+            .tasks_in(&task.service, task.slot)
+            .all(|other| other.id == task.id || !other.is_live())
+        && !state.nodes().any(can_run)
 }
 
 /// Why a node can run no new task of a global service.
