@@ -21,6 +21,8 @@ mod failure;
 mod greeting;
 mod host;
 mod saved;
+#[cfg(test)]
+mod script_tests;
 mod session;
 mod ssh;
 mod target;

@@ -69,7 +69,7 @@ impl Fleet {
     }
 
     /// The arguments of `env` that run swarmlet on an instance. Its node has the name of the instance.
-    fn line(&self, number: usize, words: &str) -> Vec<String> {
+    pub(super) fn line(&self, number: usize, words: &str) -> Vec<String> {
         let (url, id) = (self.aws.url(), self.id(number));
         let mut line = vec![
             format!("AWS_ENDPOINT_URL={url}"),

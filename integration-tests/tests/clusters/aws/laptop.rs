@@ -107,6 +107,18 @@ fn a_laptop_deploys_from_source_and_follows_the_managers() {
     }
     assert!(ok("doctor").contains(&fleet.id(2)));
 
+    // Commands over SSH now reach the fake, too. Without `--yes`, no run gets beyond its question.
+    let as_instance = fleet.line(0, "\"$@\"").join(" ");
+    laptop
+        .done(&format!(
+            r"cd ~/of-servers; printf '#!/bin/sh\nexec env %s\n' '{as_instance}' >new; chmod +x new; mv new swarmlet"
+        ))
+        .unwrap();
+    fleet.aws.account().misconfigured = true;
+    check_failed(&run("", "reboot"), "would be terminated");
+    fleet.aws.account().suspended.push("ReplaceUnhealthy");
+    check_failed(&run("", "reboot"), "Nothing was changed.");
+
     let ci = "AWS_ACCESS_KEY_ID=AKIACI AWS_SECRET_ACCESS_KEY=secret/AKIACI";
     check_failed(
         &run(ci, "node ls"),

@@ -57,6 +57,8 @@ pub struct Account {
     pub deregistration_delay: Duration,
     /// Whether the group has the health check type ELB and no hook, and instances have a hop limit of 2.
     pub misconfigured: bool,
+    /// The suspended processes of the group.
+    pub suspended: Vec<&'static str>,
     /// Actions that are denied although the documented policy allows them.
     pub denied: BTreeSet<&'static str>,
     /// The next calls fail with these statuses and codes, from the last to the first.

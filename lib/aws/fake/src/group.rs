@@ -86,6 +86,8 @@ impl Account {
                 .then_some(("TargetGroupARNs/member", DELETED)),
         );
         fields.push(("TargetGroupARNs/member", TARGETS));
+        let suspended = self.suspended.iter();
+        fields.extend(suspended.map(|name| ("SuspendedProcesses/member/ProcessName", *name)));
         for (id, instance) in self.instances.iter().filter(|(_, it)| !it.terminated) {
             fields.extend([
                 ("Instances/member/InstanceId", id.as_str()),
