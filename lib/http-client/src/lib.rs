@@ -6,6 +6,7 @@
 use std::error::Error;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -22,6 +23,7 @@ use rustls::{ClientConfig, RootCertStore};
 use tokio::sync::OnceCell;
 use tokio_rustls::TlsConnector;
 use tokio_util::either::Either;
+use tokio_util::io::{InspectReader, InspectWriter};
 use tokio_util::task::AbortOnDropHandle;
 use tower::{ServiceExt, service_fn};
 
@@ -81,9 +83,25 @@ impl HttpClient {
         deadline: Duration,
         limit_bytes: usize,
     ) -> Result<Response<Bytes>, Unreachable> {
+        self.send_counted(request, deadline, limit_bytes, Arc::default())
+            .await
+    }
+
+    /// As [`send_limited`](Self::send_limited). `transferred` rises to the number of bytes that the connection has sent and
+    /// received, so a further attempt changes it only by getting further.
+    ///
+    /// # Errors
+    /// As [`send_limited`](Self::send_limited).
+    pub async fn send_counted(
+        &self,
+        request: Request<Bytes>,
+        deadline: Duration,
+        limit_bytes: usize,
+        transferred: Arc<AtomicU64>,
+    ) -> Result<Response<Bytes>, Unreachable> {
         let host = request.uri().host().unwrap_or_default();
         let host = host.trim_matches(['[', ']']).to_owned();
-        let exchange = self.exchange(&host, request, deadline, limit_bytes);
+        let exchange = self.exchange(&host, request, deadline, limit_bytes, transferred);
         let reason = match tokio::time::timeout(deadline, exchange).await {
             Ok(Ok(response)) => return Ok(response),
             Ok(Err(error)) => root_cause(&*error),
@@ -98,6 +116,7 @@ impl HttpClient {
         mut request: Request<Bytes>,
         deadline: Duration,
         limit_bytes: usize,
+        transferred: Arc<AtomicU64>,
     ) -> Result<Response<Bytes>, AnyError> {
         let url = std::mem::take(request.uri_mut());
         if let (Some(path), Some(authority)) = (url.path_and_query(), url.authority()) {
@@ -120,6 +139,12 @@ impl HttpClient {
                     .await?,
             )
         };
+        let own = Arc::new(AtomicU64::new(0));
+        let count = move |bytes: &[u8]| {
+            let length = bytes.len() as u64;
+            transferred.fetch_max(own.fetch_add(length, Relaxed) + length, Relaxed);
+        };
+        let stream = InspectReader::new(InspectWriter::new(stream, count.clone()), count);
         let (mut sender, connection) = handshake(TokioIo::new(stream)).await?;
         // Its errors also reach the request.
         let _connection = AbortOnDropHandle::new(tokio::spawn(connection));

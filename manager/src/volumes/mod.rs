@@ -21,6 +21,7 @@ mod opened;
 mod primary;
 mod restore;
 mod retrieval;
+mod safety_dump;
 mod service;
 mod stored;
 mod work;

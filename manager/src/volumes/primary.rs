@@ -3,13 +3,11 @@
 use std::io::{self, Cursor, Read};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use swarmlet_aws::store::Store;
 use swarmlet_core::backup_sets::time_name;
 use swarmlet_core::command::Command;
 use swarmlet_core::losses::Request;
 use swarmlet_core::model::{
-    Dump, Location, Operation, OperationAction as Action, OperationKind, OperationPhase as Phase,
-    Volume,
+    Dump, Operation, OperationAction as Action, OperationKind, OperationPhase as Phase, Volume,
 };
 use swarmlet_core::operations::members::{
     MemberVolumes, backup_record, incomplete_data, plan_primary_load, primary_of, restore_advice,
@@ -17,7 +15,7 @@ use swarmlet_core::operations::members::{
 };
 use swarmlet_core::operations::{loader, plan_empty};
 use swarmlet_core::state::State;
-use swarmlet_proto::bulk::{Inlet, Part, Reader};
+use swarmlet_proto::bulk::{Inlet, Reader};
 use swarmlet_proto::v1;
 use swarmlet_proto::v1::volume_request::Kind;
 
@@ -28,8 +26,8 @@ use super::node::{NOTHING, NodeLink, program, staged};
 use super::opened::Opened;
 use super::restore::LONGEST_LOAD;
 use super::{
-    Result, VolumeBackup, VolumeDone, VolumeError, VolumeRestore, Volumes, blocking, failed,
-    losses, planned, seconds, size,
+    Result, VolumeDone, VolumeError, VolumeRestore, Volumes, blocking, failed, losses, planned,
+    seconds, size,
 };
 
 /// How the output of `pg_dumpall` begins.
@@ -165,21 +163,29 @@ impl Volumes {
         };
         let mut node = self.connect(&planned(operation.target.as_ref())?).await?;
         let driven = self.begin(operation).await?;
+        let unsaved = |error| {
+            failed(format_args!(
+                "cannot save the present data, so nothing has changed: {error}; only to discard that data, or after you \
+                 have saved it with `swarmlet volume backup --dump COMMAND {name} FILE`, pass --no-safety-dump"
+            ))
+        };
         let prepare = async {
             self.check_plan(request, members)?;
             self.stage(&driven.operation, opened, &mut node, Vec::new())
                 .await?;
+            if let Some(place) = &driven.operation.kept_as {
+                self.check_safety_place(state, place)
+                    .await
+                    .map_err(unsaved)?;
+            }
             self.note(format!("holding the clients of {service}"));
             driven.take(Action::Hold, Phase::Stopped).await?;
             let Some(place) = &driven.operation.kept_as else {
                 return Ok(());
             };
-            self.save_present(state, &source, &dump, place).await.map_err(|error| {
-                failed(format_args!(
-                    "cannot save the present data, so nothing has changed: {error}; only to discard that data, pass \
-                     --no-safety-dump"
-                ))
-            })
+            self.save_present(state, &source, &dump, place)
+                .await
+                .map_err(unsaved)
         };
         driven.run(prepare).await?;
         self.note(format!(
@@ -265,56 +271,6 @@ impl Volumes {
             )),
             None => failed(format_args!("{error}; {problem}: {advice}")),
         }
-    }
-
-    /// It is in no set, where a repeated restore would take it for the newest backup, and not on the primary's node, whose
-    /// loss during the load would leave no good copy.
-    fn safety_place(&self, state: &State, name: &str) -> String {
-        let file = format!("{name}-before-{}.backup", time_name(self.raft.now()));
-        match state.backup_schedule().zip(state.cluster()) {
-            Some((schedule, cluster)) => schedule
-                .destination
-                .join(&format!("{}/replaced/{file}", cluster.id))
-                .to_string(),
-            None => file,
-        }
-    }
-
-    /// Returns when the safety dump is durable.
-    async fn save_present(
-        &self,
-        state: &State,
-        source: &DumpSource<'_>,
-        dump: &Dump,
-        place: &str,
-    ) -> Result<()> {
-        let (key, stall) = ((self.key)(state)?, VolumeBackup::STALL);
-        if state.backup_schedule().is_some() {
-            let (store, location) = (
-                Store::from_environment(),
-                place.parse::<Location>().map_err(failed)?,
-            );
-            let upload = store.put(&location).await?.blocking();
-            let (writer, _) = self.dump(state, source, dump, stall, &key, upload).await?;
-            let (upload, _) = blocking(move || writer.finish().map_err(failed)).await?;
-            upload.into_inner().finish().await?;
-        } else {
-            let ends = self.client.as_ref().zip(self.client_input.replace(None));
-            let (client, mut input) =
-                ends.ok_or_else(|| failed("the cluster has no backup destination"))?;
-            let kind = Some(v1::volume_progress::Kind::SafetyDump(place.to_owned()));
-            client
-                .send(&v1::VolumeProgress { kind })
-                .await
-                .map_err(failed)?;
-            let (writer, _) = self
-                .dump(state, source, dump, stall, &key, client.writer())
-                .await?;
-            blocking(move || writer.finish().map_err(failed)?.0.finish().map_err(failed)).await?;
-            while !matches!(input.part().await.map_err(failed)?, Part::Message(_)) {}
-        }
-        self.note(format!("the present data is saved in {place}"));
-        Ok(())
     }
 
     /// Replaces a volume of a lost cluster by an empty one on another node.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, RandomState};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -50,6 +51,8 @@ pub(crate) struct Bucket {
     name: String,
     region: Arc<Mutex<Option<String>>>,
     pauses_ms: &'static [u64],
+    /// How far the latest request has come, with all its attempts.
+    transferred: Arc<AtomicU64>,
 }
 
 /// A request that is not signed yet.
@@ -154,11 +157,17 @@ impl Bucket {
             name: name.to_owned(),
             region: Arc::default(),
             pauses_ms: &PAUSES_MS,
+            transferred: Arc::default(),
         }
     }
 
     pub(crate) fn impatient(mut self) -> Self {
         self.pauses_ms = &SHORT_PAUSES_MS;
+        self
+    }
+
+    pub(crate) fn counting(mut self, transferred: Arc<AtomicU64>) -> Self {
+        self.transferred = transferred;
         self
     }
 
@@ -168,6 +177,7 @@ impl Bucket {
         let body = call.body.clone();
         let payload = tokio::task::spawn_blocking(move || Hashes::of(&body)).await;
         let payload = payload.map_err(|error| AwsError::Request(error.to_string()))?;
+        self.transferred.store(0, Ordering::Relaxed);
         for longest_ms in self.pauses_ms {
             let region = self.region().await?;
             match self.attempt(call, &region, &payload).await {
@@ -244,7 +254,7 @@ impl Bucket {
         let response = self
             .client
             .http
-            .send_limited(request, deadline, limit_bytes)
+            .send_counted(request, deadline, limit_bytes, self.transferred.clone())
             .await?;
         // The date of a long answer is that of its beginning.
         if response.status().is_client_error() {

@@ -20,6 +20,7 @@ mod transfer;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
@@ -94,6 +95,15 @@ impl Store {
     /// Begins to write one file or object. Missing directories are created. A bucket is first contacted after one part, so
     /// [`check`](Self::check) it before work that is expensive.
     pub async fn put(&self, location: &Location) -> Result<Upload, StoreError> {
+        self.put_counted(location, Arc::default()).await
+    }
+
+    /// As [`put`](Self::put). `progress` changes for as long as a bucket takes data, also within a part.
+    pub async fn put_counted(
+        &self,
+        location: &Location,
+        progress: Arc<AtomicU64>,
+    ) -> Result<Upload, StoreError> {
         let sink = match location {
             Location::Path(path) => {
                 let file = NewFile::create(path).await;
@@ -107,7 +117,7 @@ impl Store {
                 let endpoint = self.client.as_ref().and_then(|it| it.endpoint.as_deref());
                 let sizes =
                     PartSizes::choose(endpoint, self.part_mib.as_deref()).map_err(failed)?;
-                Sink::Object(Box::new(Parts::new(bucket, key, sizes)))
+                Sink::Object(Box::new(Parts::new(bucket.counting(progress), key, sizes)))
             }
         };
         Ok(Upload {
