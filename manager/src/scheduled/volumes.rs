@@ -1,4 +1,5 @@
-//! The volumes of one attempt. Dumps and live copies run side by side, so that one that hangs delays no other volume.
+//! The volumes of one attempt. Files are copied after all dumps have ended or failed, so that each row of a database finds
+//! its upload. Otherwise volumes are stored side by side, so that one that hangs delays no other.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -8,7 +9,7 @@ use swarmlet_core::backup_schedule::planned;
 use swarmlet_core::backup_sets::{BackupSet, Item, sibling_set};
 use swarmlet_core::model::{BackupMethod, Node};
 use swarmlet_core::operations::companions;
-use swarmlet_core::operations::live::{is_mounted, live_node};
+use swarmlet_core::operations::live::{is_mounted, live_node, plan_live_backup};
 use swarmlet_core::operations::members::{MemberVolumes, dump_source};
 use swarmlet_core::state::State;
 use tokio::sync::Semaphore;
@@ -38,20 +39,11 @@ impl Attempt<'_> {
         known: Option<&BackupSet>,
         earlier: &[BackupSet],
     ) -> Vec<(String, String)> {
-        let state = self.raft.state();
-        let mut groups = BTreeMap::<_, (Vec<_>, Vec<_>)>::new();
-        for (name, method) in planned(&state) {
-            if known.is_some_and(|set| set.has_volume(&name)) {
-                continue;
-            }
-            let group = companions(&state, &name).into_iter().min();
-            let (dumps, copies) = groups.entry(group).or_default();
-            match method {
-                BackupMethod::Dump(_) | BackupMethod::Live => dumps.push((name, method)),
-                BackupMethod::Files => copies.push((name, method)),
-            }
-        }
-        drop(state);
+        let is_stored = |name: &str| known.is_some_and(|set| set.has_volume(name));
+        let (mut dumps, copies): (Vec<_>, Vec<_>) = planned(&self.raft.state())
+            .into_iter()
+            .partition(|(_, method)| matches!(method, BackupMethod::Dump(_)));
+        dumps.retain(|(name, _)| !is_stored(name));
         // Only one service at a time stops for a copy.
         let turns = &(Semaphore::new(DUMPS_AT_ONCE), Semaphore::new(1));
         let one = move |(name, method): (String, BackupMethod)| async move {
@@ -66,14 +58,29 @@ impl Attempt<'_> {
                 .err()?;
             Some((format!("volume {name}"), error.to_string()))
         };
-        // Dumps come first in their group, because a copy of files restarts the tasks that they need.
-        let groups = groups.into_values().map(move |(dumps, copies)| async move {
-            let mut failures = join_all(dumps.into_iter().map(one)).await;
-            failures.extend(join_all(copies.into_iter().map(one)).await);
+        let mut failures = join_all(dumps.into_iter().map(one)).await;
+        let (has_new_dump, state) = (failures.contains(&None), self.raft.state());
+        let mut groups = BTreeMap::<_, (Vec<_>, Vec<_>)>::new();
+        for (name, method) in copies {
+            let is_live = method == BackupMethod::Live;
+            // The copy of an earlier attempt is older than the dump. It stays if its node cannot make another.
+            let is_outdated = is_live && has_new_dump && plan_live_backup(&state, &name).is_ok();
+            if !is_stored(&name) || is_outdated {
+                let (live, stopped) = groups
+                    .entry(companions(&state, &name).into_iter().min())
+                    .or_default();
+                if is_live { live } else { stopped }.push((name, method));
+            }
+        }
+        drop(state);
+        // Live copies come first in their group, because the others restart the tasks that they need.
+        let groups = groups.into_values().map(move |(live, stopped)| async move {
+            let mut failures = join_all(live.into_iter().map(one)).await;
+            failures.extend(join_all(stopped.into_iter().map(one)).await);
             failures
         });
-        let failures = join_all(groups).await;
-        failures.into_iter().flatten().flatten().collect()
+        failures.extend(join_all(groups).await.into_iter().flatten());
+        failures.into_iter().flatten().collect()
     }
 
     async fn volume(
