@@ -80,8 +80,11 @@ impl LocalBackups for BackupsService {
         &self,
         _: Request<v1::ListReturningRequest>,
     ) -> Result<Response<v1::ListReturningResponse>, Status> {
-        let volumes = manager(&self.0).await?.returning();
-        Ok(Response::new(v1::ListReturningResponse { volumes }))
+        let manager = manager(&self.0).await?;
+        Ok(Response::new(v1::ListReturningResponse {
+            volumes: manager.returning(),
+            awaiting_hosts: manager.awaiting_hosts(),
+        }))
     }
 }
 

@@ -230,6 +230,12 @@ impl Manager {
         self.inner.return_failures.pending(&self.state())
     }
 
+    /// Those of them that only wait for further hosts, each with the number of hosts.
+    #[must_use]
+    pub fn awaiting_hosts(&self) -> BTreeMap<String, u32> {
+        crate::returning::Failures::awaiting_hosts(&self.state())
+    }
+
     fn relay(&self) -> Relay {
         Relay {
             own: self.restores(),

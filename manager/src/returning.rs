@@ -8,8 +8,9 @@ use std::time::Duration;
 
 use swarmlet_aws::store::Store;
 use swarmlet_core::command::Command;
-use swarmlet_core::model::{Location, LostVolume, NodeId, NodeSpec, OperationKind};
+use swarmlet_core::model::{Location, LostVolume, Node, NodeId, NodeSpec, OperationKind};
 use swarmlet_core::operations::members::MemberVolumes;
+use swarmlet_core::operations::missing_hosts;
 use swarmlet_core::primary;
 use swarmlet_core::restore::{NextReturn, next_return};
 use swarmlet_core::state::State;
@@ -69,12 +70,47 @@ impl Failures {
         let (failures, cluster) = (self.current(state), state.cluster());
         let returning = cluster.and_then(|cluster| cluster.returning.as_ref());
         let volumes = returning.into_iter().flat_map(|it| &it.volumes);
+        let awaiting = Self::awaiting_hosts(state);
         let reason = |name: &str| match failures.get(name) {
+            _ if awaiting.contains_key(name) => Some("it waits for further hosts".to_owned()),
             Some(failure) => Some(failure.reason.clone()),
             None => lacks_primary(state, name, &failures),
         };
         volumes
             .map(|lost| (lost.name.clone(), reason(&lost.name).unwrap_or_default()))
+            .collect()
+    }
+
+    /// The pending volumes that only wait for further hosts, with the number of those.
+    pub(crate) fn awaiting_hosts(state: &State) -> BTreeMap<String, u32> {
+        let returning = state
+            .cluster()
+            .and_then(|cluster| cluster.returning.as_ref());
+        let names = || {
+            returning
+                .into_iter()
+                .flat_map(|returning| &returning.volumes)
+                .map(|lost| &lost.name)
+        };
+        let database =
+            |name| MemberVolumes::emptied_with(state, name).map(MemberVolumes::backup_name);
+        let hosts = |name: &String| {
+            let members = MemberVolumes::of(state, name)?;
+            let is_placed = state
+                .volume(name)
+                .and_then(|volume| state.node(&volume.node))
+                .is_some_and(Node::is_ready);
+            // A dump waits for the other members.
+            let awaits_others = is_placed && !primary::is_loading(state, members.service);
+            let awaited = names().filter(|&other| {
+                other == name || (awaits_others && database(other).as_ref() == Some(name))
+            });
+            u32::try_from(awaited.map(|other| missing_hosts(state, other)).max()?)
+                .ok()
+                .filter(|&hosts| hosts > 0)
+        };
+        names()
+            .filter_map(|name| Some((name.clone(), hosts(name)?)))
             .collect()
     }
 
@@ -155,6 +191,7 @@ impl Fetcher {
                 let mut operations = state.operations();
                 let members = MemberVolumes::of(&state, &lost.name);
                 !self.failures.is_paused(&state, &lost.name)
+                    && missing_hosts(&state, &lost.name) == 0
                     && !members.is_some_and(|members| primary::is_loading(&state, members.service))
                     && !operations.any(|it| it.is_active() && it.touches(names))
             }

@@ -13,7 +13,7 @@ use swarmlet_proto::{ANSWER_LIMIT_BYTES, durable, v1};
 use super::{backup_images, backup_key, guards};
 use crate::args::{ClusterBackupArgs, ClusterRestoreArgs, WaitFlags};
 use crate::client::{Client, call, call_within, repeat};
-use crate::output::print;
+use crate::output::{counted, print};
 use crate::waiting::Wait;
 
 /// The variable with the backup key.
@@ -173,7 +173,8 @@ pub(crate) async fn restore(
     match &answer.host {
         Some(host) => print(&format!(
             "Restored {backup}:\n{}This node ({}) is now the only manager. Join tokens are those of the \
-             backup. To add a worker, run:\n\n    swarmlet join --token {} {}\n\n",
+             backup. To add a worker, run:\n\n    swarmlet join --token {} {}\n\nTo add a manager, run \
+             `swarmlet join-token manager`.\n",
             listed(&answer),
             host.node_id,
             host.worker_token,
@@ -236,7 +237,10 @@ async fn wait_for_volumes(mut awaited: Vec<String>, client: &Client) -> Result<(
     let _wait = Wait::open("the volumes to be restored");
     let (mut is_first, mut doubted) = (true, Vec::new());
     loop {
-        let pending = repeat(&list).await?.volumes;
+        let v1::ListReturningResponse {
+            volumes: pending,
+            awaiting_hosts,
+        } = repeat(&list).await?;
         if std::mem::take(&mut is_first) && !pending.is_empty() {
             awaited = pending.keys().cloned().collect();
             eprintln!(
@@ -255,7 +259,14 @@ async fn wait_for_volumes(mut awaited: Vec<String>, client: &Client) -> Result<(
                 None => eprintln!("WARNING: volume {name} was removed before it was restored"),
             }
         }
-        if pending.is_empty() {
+        if pending.keys().all(|name| awaiting_hosts.contains_key(name)) {
+            if let Some(&hosts) = awaiting_hosts.values().max() {
+                print(&format!(
+                    "The restore of {} continues by itself when you have joined {}. To follow it, run `swarmlet service ls`.\n",
+                    Vec::from_iter(pending.into_keys()).join(", "),
+                    counted(hosts as usize, "more host")
+                ))?;
+            }
             ensure!(
                 doubted.is_empty(),
                 "the cluster is restored, but the tasks of these volumes wait until you choose which copy of the \

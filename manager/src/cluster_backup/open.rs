@@ -171,6 +171,14 @@ impl Backup {
                     format!(
                         "its backup cannot be loaded automatically: start its service with empty volumes, then run `{restore}`"
                     )
+                } else if !self
+                    .state
+                    .services()
+                    .any(|service| service.needs_volume(&name))
+                {
+                    format!(
+                        "no service mounts it any more: if you need its dump, deploy a service with it, then run `{restore}`"
+                    )
                 } else {
                     format!(
                         "its backup is a dump without a load command: run `{restore} --load-with COMMAND`"

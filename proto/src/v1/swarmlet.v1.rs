@@ -13461,6 +13461,12 @@ pub struct ListReturningResponse {
         ::prost::alloc::string::String,
         ::prost::alloc::string::String,
     >,
+    /// Those of them that only wait for further hosts, each with the number of hosts.
+    #[prost(btree_map = "string, uint32", tag = "700")]
+    pub awaiting_hosts: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        u32,
+    >,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ProposeRestoreRequest {

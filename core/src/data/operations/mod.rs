@@ -78,8 +78,8 @@ use crate::state::State;
 use crate::volumes::{Presence, presence};
 
 pub use plan::{
-    Plan, Refused, check_fenced, companions, hostname, plan_backup, plan_empty, plan_load,
-    plan_move, plan_question, plan_restore, plan_verify, running_user, unused_name,
+    Plan, Refused, check_fenced, companions, hostname, missing_hosts, plan_backup, plan_empty,
+    plan_load, plan_move, plan_question, plan_restore, plan_verify, running_user, unused_name,
 };
 pub use restart::{restarted, stranded};
 pub use work::{AwaitedWork, MAX_WAIT, awaited_work, bar_work};

@@ -135,6 +135,24 @@ pub fn plan_empty(state: &State, name: &str) -> Result<Plan, Refused> {
     Ok(plan)
 }
 
+/// How many hosts must join before a member of a lost cluster can get its empty volume; zero if nothing waits for one.
+#[must_use]
+pub fn missing_hosts(state: &State, name: &str) -> usize {
+    let Some(members) =
+        MemberVolumes::emptied_with(state, name).and(MemberVolumes::of(state, name))
+    else {
+        return 0;
+    };
+    let is_lost = state
+        .volume(name)
+        .is_none_or(|volume| !state.node(&volume.node).is_some_and(Node::is_ready));
+    if !is_lost || suitable(state, &companions(state, name)).is_ok() {
+        return 0;
+    }
+    let replicas = members.service.spec.mode.replicas().unwrap_or_default() as usize;
+    replicas.saturating_sub(state.nodes().filter(|node| node.is_ready()).count())
+}
+
 fn plan_files(state: &State, name: &str, target: Option<&Node>) -> Result<Plan, Refused> {
     let source = record(state, name)?.map(|volume| &volume.node);
     refuse(anonymous_data::hinders_copy(state, name))?;

@@ -59,6 +59,14 @@ pub(crate) fn vacancy(
             "several tasks pass the primary check".to_owned(),
             format!("{logs}; correct the check if standbys pass it"),
         ),
+        // This check has found a primary before, so it is not wrong.
+        [] if status.since > Some(service.updated_at) => (
+            "no task passes the primary check".to_owned(),
+            format!(
+                "bring lost hosts back, and {logs}; for hosts that will not return, see \
+                 docs/guides/postgres-ha.md#if-no-primary-is-elected"
+            ),
+        ),
         _ if members().any(|task| task.primary_claim() == Some(PrimaryClaim::Fails)) => (
             "no task passes the primary check".to_owned(),
             format!(

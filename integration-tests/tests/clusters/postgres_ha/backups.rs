@@ -163,7 +163,11 @@ fn lose_the_cluster(database: &Database) -> Result<()> {
         "swarmlet cluster restore --yes --advertise-addr {address} --key-file key $PWD/sets"
     );
     // One host is not enough for three members.
-    let output = said(database, &format!("! {restore}"))?;
+    let output = said(database, &restore)?;
+    ensure!(
+        output.contains("when you have joined 2 more hosts"),
+        "{output}"
+    );
     let join = output
         .lines()
         .find_map(|line| line.trim().strip_prefix("swarmlet join "));
