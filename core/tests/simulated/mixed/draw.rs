@@ -93,6 +93,26 @@ const DATABASE_INCIDENTS: [Incident; 14] = [
     },
 ];
 
+/// The commands of a careless operator. `play/operator.rs` explains them.
+const CARELESS_COMMANDS: [&str; 16] = [
+    "deploy shop",
+    "deploy staging",
+    "deploy staging own|own|own|external",
+    "stack-rollback shop|staging|staging",
+    "stack-rm shop|staging|staging",
+    "scale shop_plain|uploads 0|0|1",
+    "scale db 1|2|3|3",
+    "scale web 1|2|3",
+    "eject web 1|2",
+    "backup data|files|db-1",
+    "restore data|files|db-1|db-2",
+    "volume-rm data|files|db-1|db-2",
+    "volume-use data|files NODE",
+    "copy-rm data|files NODE",
+    "move data|files NODE",
+    "remove-lost",
+];
+
 const FLAWS: [&str; 4] = [
     "web:does=errors|web:does=silence|api:does=errors",
     "web:does=crash=1s|web:step=crash=1s|web:sidecar=crash=1s",
@@ -153,6 +173,47 @@ pub(super) fn database_scenario(mut random: Random) -> String {
     draw.deploy(0);
     draw.say("run 40s");
     draw.incidents(&DATABASE_INCIDENTS);
+    draw.text
+}
+
+/// An operator who repeats earlier commands, and follows the advice for a lost host at any later time.
+pub(super) fn careless_scenario(mut random: Random, ignored: &str) -> String {
+    let seed = random.below(1_000_000);
+    let mut draw = Draw::cluster(random, seed, 4, 0);
+    draw.say(&format!("careless ignoring={ignored}"));
+    for line in [
+        "yes deploy shop",
+        "run 30s",
+        "yes backup data",
+        "yes backup files",
+        "yes backup db-1",
+    ] {
+        draw.say(line);
+    }
+    for _ in 0..12 + draw.random.below(12) {
+        if draw.chance(12) {
+            let node = draw.node();
+            draw.say(&format!("yes replace-host {node}"));
+            draw.repairs.push(format!("yes node-rm {node}"));
+            draw.repairs.extend(
+                ["db-1", "db-2", "db-3", "data", "files"]
+                    .map(|volume| format!("yes recover {volume}")),
+            );
+            draw.repairs
+                .extend((1..=4).map(|number| format!("yes copy-rm data|files n{number}")));
+        } else {
+            let command = draw.pick(&CARELESS_COMMANDS);
+            draw.say(&format!("yes {command}"));
+            draw.repairs
+                .extend(draw.text.lines().last().map(str::to_owned));
+        }
+        draw.say("run 1s|2s|4s|9s|20s");
+        while !draw.repairs.is_empty() && draw.chance(55) {
+            let late = draw.random.below(draw.repairs.len().min(12) as u64) as usize;
+            let line = draw.repairs[draw.repairs.len() - 1 - late].clone();
+            draw.say(&line);
+        }
+    }
     draw.text
 }
 

@@ -27,6 +27,7 @@ mod promises;
 mod shrink;
 mod stack;
 mod traffic;
+mod writes;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -90,6 +91,34 @@ fn a_database_with_a_primary_meets_faults() {
 #[test]
 fn slow_a_database_with_a_primary_meets_many_more_faults() {
     Search::with_database(MOST_RUNS..MOST_RUNS + runs(SLOW_RUNS)).check();
+}
+
+#[test]
+fn a_careless_operator_loses_only_what_the_answers_name() {
+    Search::with_careless_operator(0..runs(8)).check();
+}
+
+#[test]
+fn slow_a_careless_operator_makes_many_more_mistakes() {
+    Search::with_careless_operator(MOST_RUNS..MOST_RUNS + runs(SLOW_RUNS)).check();
+}
+
+#[test]
+fn the_careless_operator_needs_each_refusal() {
+    for (ignored, promise) in [
+        ("SecondWriter", writes::KEPT),
+        ("NeedlessRestore", play::operator::MEMBER),
+        ("AmbiguousNode", play::operator::MEANT),
+    ] {
+        let is_found = (0..RUNS).any(|number| {
+            let scenario = draw::careless_scenario(Random::for_version(1, number), ignored);
+            play(&scenario, Trace::Off)
+                .breaches
+                .iter()
+                .any(|breach| breach.promise == promise)
+        });
+        assert!(is_found, "no scenario needs {ignored}");
+    }
 }
 
 #[test]
@@ -271,6 +300,17 @@ impl Search {
                 search.seed,
                 number,
             )));
+        }
+        search
+    }
+
+    fn with_careless_operator(numbers: Range<u64>) -> Self {
+        let mut search = Self::run(0..0);
+        for number in numbers {
+            search.add(&draw::careless_scenario(
+                Random::for_version(search.seed, number),
+                "",
+            ));
         }
         search
     }

@@ -2,6 +2,7 @@
 //!
 //! - No member is healthy while there is no primary, and for a moment afterwards.
 //! - A primary that is cut off keeps its claim, until shortly after its return.
+//! - It may need a standby. Without one, the primary is unhealthy after some seconds.
 //! - An empty member that finds no primary claims that role.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,6 +21,9 @@ const CATCH_UP: Duration = Duration::from_secs(2);
 pub(crate) struct Database {
     /// Whether only the slot of the last primary can get that role.
     pub(crate) refuses_takeover: bool,
+    pub(crate) needs_standby: bool,
+    /// When it last had more than one member.
+    standby_seen_at: Timestamp,
     /// Members that fail their health checks until they are replaced.
     pub(crate) broken: BTreeSet<TaskId>,
     pub(crate) primary: Option<TaskId>,
@@ -119,8 +123,13 @@ impl Simulation {
         self.database.elect(&members, self.now);
         // The first members of a service cannot be told apart.
         let has_served = self.database.filled.len() >= 3;
+        if members.len() > 1 || !self.database.needs_standby {
+            self.database.standby_seen_at = self.now;
+        }
+        let commits = self.now.since(self.database.standby_seen_at) < 3 * CATCH_UP;
         for member in &members {
             let (claim, is_healthy) = self.database.check(member, has_served, self.now);
+            let is_healthy = is_healthy && commits;
             for agent in self.agents.values_mut() {
                 agent.note_checks(&member.id, claim, is_healthy);
             }

@@ -13,6 +13,7 @@
 //! drain|active NODE · the faults and repairs of hosts.rs
 //! takeovers on|off · step-down · break SLOT                 faults of the database in simulation/database.rs
 //! crowd N                                                  so many tasks outside the stack need a host each
+//! careless · yes COMMAND                                   see operator.rs
 //! leader-change · no-leader SECONDSs · next-decision cut|late N
 //! ```
 //!
@@ -20,6 +21,7 @@
 
 mod ending;
 mod hosts;
+pub(super) mod operator;
 
 use std::cell::Cell;
 use std::panic::{self, AssertUnwindSafe};
@@ -70,6 +72,7 @@ struct Player {
     /// The calls of `node rm` that wait, each with the number of its leader's election.
     removals: Vec<(NodeId, NodeRemoval, usize)>,
     backup: Option<State>,
+    operator: Option<operator::Operator>,
 }
 
 pub(super) fn play(scenario: &str, trace: Trace) -> Played {
@@ -83,13 +86,19 @@ pub(super) fn play(scenario: &str, trace: Trace) -> Played {
         met: Met::default(),
         removals: Vec::new(),
         backup: None,
+        operator: None,
     };
     player.simulation.is_traced = trace == Trace::On;
     let panicked = catch(trace, || {
         for line in lines {
             player.say(line);
         }
-        player.end();
+        // No deployment repairs what a careless operator has removed.
+        if player.operator.is_some() {
+            player.say("run 20s");
+        } else {
+            player.end();
+        }
     });
     if let Some(text) = panicked {
         player.note(Breach::new("the state is consistent", text));
@@ -117,6 +126,8 @@ impl Player {
             ["file", name, ref options @ ..] => self.stack.edit(name, options),
             ["run", time] => (0..ticks(seconds(time))).for_each(|_| self.tick()),
             ["takeovers", switch] => self.simulation.database.refuses_takeover = switch == "off",
+            ["careless", ref words @ ..] => self.become_careless(words),
+            ["yes", ref words @ ..] => self.carelessly(words)?,
             ["step-down"] => self.simulation.database.primary = None,
             ["break", slot] => {
                 let tasks = self
@@ -217,6 +228,13 @@ impl Player {
             self.copier.tick(&mut self.simulation);
             self.simulation.join_again();
             self.continue_removals();
+        }
+        if let Some(breach) = self
+            .operator
+            .as_mut()
+            .and_then(|operator| operator.writes.tick(&self.simulation))
+        {
+            self.note(breach);
         }
     }
 

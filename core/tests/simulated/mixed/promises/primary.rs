@@ -36,11 +36,11 @@ impl Watch for TrafficFollows {
             if reached.len() > 1 || !passes(task) {
                 note("traffic goes to one task, which passes", task);
             }
-            if !sight
-                .simulation
-                .database
-                .has_data(&node(state, task).unwrap().description.hostname, task.slot)
-            {
+            // A new host may have joined under the name of a lost one.
+            let node = node(state, task).unwrap();
+            let host = sight.simulation.host(&node.id);
+            let host = host.map_or(&node.description.hostname, |host| &host.name);
+            if !sight.simulation.database.has_data(host, task.slot) {
                 note("an empty member gets no traffic", task);
             }
         }
@@ -56,6 +56,7 @@ impl Watch for TrafficFollows {
                 .task(id)
                 .filter(|task| !service.primary.is_copying(task))
             && sight.is_long_after(self.passing.1)
+            && !service.removing
             && reached.iter().all(|other| other.id != *id)
         {
             note("a task that alone passes gets the traffic", task);
