@@ -29,6 +29,7 @@ mod kernel_path;
 mod laptop;
 mod manual;
 mod many_deployments;
+mod mistakes;
 mod moving_in;
 mod network;
 mod package;

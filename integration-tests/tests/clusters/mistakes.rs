@@ -1,0 +1,150 @@
+//! Ordinary commands that once lost data with the exit code 0.
+
+use std::net::Ipv4Addr;
+
+use anyhow::Result;
+use swarmlet_integration_tests::wait_until;
+
+use crate::cluster::{Cluster, LATER, script};
+
+const TOOLS: &str = r#"
+set -x
+says() { text=$1; shift; "$@" >said 2>&1 && grep -q -- "$text" said || { cat said; exit 1; }; }
+refused() { text=$1; shift; ! "$@" >said 2>&1 </dev/null && grep -q -- "$text" said || { cat said; exit 1; }; }
+create() { name=$1; shift; s service create -q --name "$name" --no-resolve-image --stop-signal KILL --update-monitor 0s "$@"; }
+inside() { s exec "$1" /bin/busybox sh -ec "cd /data; $2"; }
+soon() { for _ in $(seq 100); do "$@" && return; sleep 0.3; done; return 1; }
+"#;
+
+const IMAGE: &str = r#"mkdir -p tree/bin; cp /bin/busybox tree/bin; for name in sh cat ls sleep; do ln -s busybox tree/bin/$name; done
+tar -c -C tree . | docker import -c 'CMD ["/bin/sleep", "9999"]' - 127.0.0.1:9/box; rm -r tree"#;
+
+fn start(hosts: u8) -> Result<Cluster> {
+    let cluster = Cluster::of(hosts)?;
+    for host in cluster.hosts.iter() {
+        script(host, IMAGE)?;
+    }
+    cluster.make_swarm(1)?;
+    Ok(cluster)
+}
+
+fn on(cluster: &Cluster, host: usize, commands: &str) -> Result<()> {
+    script(&cluster.hosts[host], &format!("{TOOLS}{commands}")).map(drop)
+}
+
+#[test]
+fn a_volume_with_its_own_disk_is_restored_and_moved_onto_that_disk() -> Result<()> {
+    let cluster = start(2)?;
+    on(&cluster, 0, "s node update --availability pause host2")?;
+    for (name, attach, is_attached) in [
+        ("linked", "rmdir $data; ln -s $disk $data", "test -L $data"),
+        ("mounted", "mount --bind $disk $data", "mountpoint -q $data"),
+    ] {
+        let prepare = format!(
+            "name={name}; disk=$PWD/$name; mkdir $disk; mount -t tmpfs -o mode=750 none $disk; docker volume create $name
+             data=$(docker volume inspect --format '{{{{.Mountpoint}}}}' $name); {attach}"
+        );
+        let restore = format!(
+            "soon sh -c \"'{program}' volume ls --copies | grep -q $name\"
+             create $name --mount source=$name,target=/data 127.0.0.1:9/box
+             inside $name 'mkdir dir; echo old >dir/file'; s volume backup $name $name.backup
+             s volume backup $name $name.dump --dump 'cat /data/dir/file' --load 'mkdir /data/dir; cat >/data/dir/file'
+             for backup in $name.dump $name.backup; do
+                 inside $name 'echo new >dir/file; echo new >later'; s volume restore --yes --allow-empty $name $backup
+                 {is_attached}; test \"$(cat $disk/dir/file)\" = old; soon sh -c \"ls -A $disk | xargs | grep -qx dir\"
+             done
+             test \"$(stat -c %a $disk)\" = 750; test \"$(cat ${{data%/*/*}}/$name-before-*/_data/later)\" = new
+             s node update --availability active host2; s volume move $name host2; inside $name 'echo moved >dir/file'
+             refused 'swarmlet deletes nothing there' s volume rm --node host1 $name; test -e $disk/dir/file
+             s volume move --yes $name host1; {is_attached}; test \"$(cat $disk/dir/file)\" = moved
+             s node update --availability pause host2; s service rm $name",
+            program = swarmlet_integration_tests::swarmlet_binary()?.display()
+        );
+        on(&cluster, 0, &format!("{prepare}\n{restore}"))?;
+    }
+    Ok(())
+}
+
+#[test]
+fn a_mount_inside_a_volume_keeps_its_files() -> Result<()> {
+    on(
+        &start(1)?,
+        0,
+        "create app --mount source=files,target=/data 127.0.0.1:9/box; inside app 'echo old >file; mkdir media'
+         data=$(docker volume inspect --format '{{.Mountpoint}}' files)
+         mkdir share; echo photo >share/photo; mount --bind share $data/media
+         says 'cannot be restored as a whole' s volume backup files files.backup
+         says 'cannot be restored as a whole' s volume backup --live files live.backup
+         inside app 'echo new >file'
+         refused 'is a mount point inside' s volume restore --yes files files.backup; grep new $data/file
+         s volume restore --yes --path . files files.backup; grep old $data/file
+         s service rm app; s volume rm files; refused 'is a mount point' s volume rm --node host1 files
+         umount $data/media; s volume rm --node host1 files; grep photo share/photo",
+    )
+}
+
+#[test]
+fn a_second_stack_does_not_write_to_the_database_of_the_first() -> Result<()> {
+    on(
+        &start(1)?,
+        0,
+        r#"echo 'services: {db: {image: "127.0.0.1:9/box", stop_signal: KILL, volumes: ["data:/var/lib/postgresql/data"]}}
+volumes: {data: {name: shop-data, external: "${EXTERNAL:-false}"}}' >shared.yaml
+        deploy() { s stack deploy --resolve-image never --detach -c shared.yaml -p "$@"; }
+        deploy one & first=$!; deploy two & second=$!; failed=0
+        wait $first || failed=$((failed + 1)); wait $second || failed=$((failed + 1)); test $failed = 1
+        owner=$(s stack ls --format '{{.Name}}'); deploy $owner
+        refused 'two writers destroy a database' deploy staging --dry-run
+        refused 'two writers destroy a database' deploy staging
+        soon docker volume inspect shop-data; sleep 2
+        EXTERNAL=true says 'two writers destroy a database' deploy staging"#,
+    )
+}
+
+#[test]
+fn the_name_of_a_replaced_host_removes_drains_and_demotes_no_node() -> Result<()> {
+    let cluster = start(2)?;
+    let (first, replaced) = (&cluster.hosts[0], &cluster.hosts[1]);
+    let lost = cluster.nodes(first)?["host2"]["ID"]
+        .as_str()
+        .unwrap()
+        .to_owned();
+    replaced.pull_the_plug()?;
+    replaced.reset()?;
+    replaced.reassign("host2", Ipv4Addr::new(10, 99, 0, 9))?;
+    wait_until(LATER, "a node that is down", || {
+        Ok((cluster.nodes(first)?["host2"]["Status"] == "Down").then_some(()))
+    })?;
+    let (token, address) = (cluster.token("manager")?, first.address().to_string());
+    replaced
+        .swarmlet(&["join", "--token", &token, &address])?
+        .success()?;
+    let docker = format!("docker --host unix://{}.docker", first.socket().display());
+    on(
+        &cluster,
+        0,
+        &format!(
+            "for client in s '{docker}'; do
+                 for command in 'rm --force' demote 'update --availability drain' 'update --role worker'; do
+                     refused 'ID.*{lost}' $client node $command host2
+                 done
+                 $client node update --label-add a=b host2
+             done
+             s node rm {lost}; s node demote host2"
+        ),
+    )
+}
+
+#[test]
+fn each_row_of_a_set_finds_its_upload() -> Result<()> {
+    on(
+        &start(1)?,
+        0,
+        r#"create uploads --mount source=files,target=/data --label swarmlet.backup.files=live 127.0.0.1:9/box
+        create db --mount source=rows,target=/data --mount source=files,target=/files \
+            --label 'swarmlet.backup.rows=dump:sleep 3; echo upload >/files/late; echo late' 127.0.0.1:9/box
+        mkdir sets; s cluster update --backup-to $PWD/sets; s cluster backups run
+        oldest=$(s cluster backups ls -q | head -n 1)
+        s volume export --set $oldest files | tar -t | grep "$(s volume export --set $oldest rows)""#,
+    )
+}
