@@ -12,7 +12,7 @@ mod soak;
 const GUIDE: &str = include_str!("../../../docs/guides/postgres-ha.md");
 
 /// The first block of commands in a section of the guide. The hosts have no registry to ask for digests.
-fn guide(heading: &str) -> String {
+pub(crate) fn guide(heading: &str) -> String {
     let (_, section) = GUIDE.split_once(&format!("## {heading}\n")).unwrap();
     let (_, block) = section.split_once("```sh\n").unwrap();
     block

@@ -4,6 +4,7 @@
 mod client;
 mod damaged_files;
 mod doubts;
+mod emergencies;
 mod failures;
 mod loads;
 mod major_upgrade;

@@ -1,6 +1,11 @@
 //! The stack `shop`, which includes the example's own files.
 
-use std::{fs, path::PathBuf, thread, time::Duration};
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    thread,
+    time::Duration,
+};
 
 use anyhow::{Context, Result, ensure};
 use swarmlet_integration_tests::{Host, Image, busy, swarmlet_binary, wait_until};
@@ -57,7 +62,10 @@ impl Database {
         let cluster = Cluster::with_disks(hosts)?;
         let database = Self { cluster };
         database.write_project()?;
-        database.build_images()?;
+        build_images(
+            &database.cluster,
+            &database.project().join("postgres-ha/image"),
+        )?;
         database.cluster.make_swarm(3)?;
         Ok(database)
     }
@@ -176,24 +184,6 @@ impl Database {
         Ok(())
     }
 
-    fn build_images(&self) -> Result<()> {
-        self.cluster.hosts.import(&Image::patroni()?)?;
-        let context = self.project().join("postgres-ha/image");
-        let words = ["build", "--tag=postgres-ha", &context.to_string_lossy()];
-        let build = |host: &Host| {
-            build_base_image(host)?;
-            host.docker(&words)?.success()?;
-            host.sync()
-        };
-        thread::scope(|scope| {
-            let hosts = self.cluster.hosts.iter();
-            let builds: Vec<_> = hosts.map(|host| scope.spawn(move || build(host))).collect();
-            builds
-                .into_iter()
-                .try_for_each(|build| build.join().unwrap())
-        })
-    }
-
     /// Copies what explains a failure out of the hosts. Any part may be missing after a fault.
     fn keep_logs(&self) -> Result<()> {
         let directory = report_directory()?;
@@ -254,6 +244,24 @@ impl Member<'_> {
     fn docker(&self, words: &[&str]) -> Result<String> {
         Ok(self.host.docker(words)?.success()?.trim().to_owned())
     }
+}
+
+/// Builds the example's image on each host.
+pub(crate) fn build_images(cluster: &Cluster, context: &Path) -> Result<()> {
+    cluster.hosts.import(&Image::patroni()?)?;
+    let words = ["build", "--tag=postgres-ha", &context.to_string_lossy()];
+    let build = |host: &Host| {
+        build_base_image(host)?;
+        host.docker(&words)?.success()?;
+        host.sync()
+    };
+    thread::scope(|scope| {
+        let hosts = cluster.hosts.iter();
+        let builds: Vec<_> = hosts.map(|host| scope.spawn(move || build(host))).collect();
+        builds
+            .into_iter()
+            .try_for_each(|build| build.join().unwrap())
+    })
 }
 
 /// Makes the stand-in for the example's base image from [`Image::patroni`].

@@ -167,7 +167,7 @@ impl Shop {
         }
         match numbers {
             // All are lost, and empty machines take their addresses.
-            [0] => self
+            [0, ..] => self
                 .cluster
                 .hosts
                 .iter()
@@ -179,6 +179,15 @@ impl Shop {
 
     /// Types the commands of a section, or those before the first one.
     pub(super) fn follow(&self, anchor: &str) -> Result<()> {
+        self.follow_with(anchor, |line| Some(line.to_owned()))
+    }
+
+    /// `fill_in` replaces what a reader must, and leaves out the lines for other cases.
+    pub(super) fn follow_with(
+        &self,
+        anchor: &str,
+        fill_in: impl Fn(&str) -> Option<String>,
+    ) -> Result<()> {
         let page = fs::read_to_string(format!("{ROOT}/docs/guides/emergencies.md"))?;
         let steps = example::steps(match anchor {
             "" => example::before_first_section(&page),
@@ -190,9 +199,10 @@ impl Shop {
                 bail!("not a command: {step:?}")
             };
             // A reader confirms in the terminal.
-            command.line = command
-                .line
-                .replace("volume restore ", "volume restore --yes ");
+            let Some(line) = fill_in(&command.line) else {
+                continue;
+            };
+            command.line = line.replace("volume restore ", "volume restore --yes ");
             if command.line.contains(SET_OF_MANUAL) {
                 let sets = json_lines(&self.ok("swarmlet cluster backups ls --format json")?)?;
                 let set = text(sets.last().context("no set")?, "Location");
