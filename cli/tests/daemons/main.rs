@@ -23,6 +23,7 @@ mod image_backups;
 mod images;
 mod interfaces;
 mod logs;
+mod long_lists;
 mod loopback;
 mod mistakes;
 mod modes;
