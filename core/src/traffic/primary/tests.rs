@@ -346,6 +346,7 @@ fn a_scale_down_fails_if_the_remaining_member_turns_unhealthy() {
                 });
             (health.timing.interval, health.timing.retries) =
                 (Some(Duration::from_secs(2)), Some(2));
+            health.timing.timeout = Some(Duration::from_secs(1));
         });
         cluster.0.scale(1, 1);
         let goal = Goal {
@@ -366,7 +367,7 @@ fn a_scale_down_fails_if_the_remaining_member_turns_unhealthy() {
         cluster.run(5);
         assert_eq!(cluster.judge(1, &goal).verdict, Verdict::Open);
         cluster.eject(1, !stays_healthy);
-        cluster.run(10);
+        cluster.run(12);
         assert_eq!(
             cluster.judge(1, &goal).verdict == Verdict::Converged,
             stays_healthy
@@ -506,6 +507,7 @@ fn the_latest_backup_is_not_restored_for_a_lost_or_rebuilt_member() {
         .is_err()
     };
     let before = Some(cluster.0.now);
+    cluster.run(1);
     assert!(!is_refused(&cluster, "db-2", before));
     cluster.0.node_is(cluster.host(2), NodeState::Down);
     assert!(is_refused(&cluster, "db-2", before) && is_refused(&cluster, "db-2", None));
