@@ -90,6 +90,9 @@ impl ControlService {
         };
         placeholders::fill_kept_texts(state, service, sent.as_ref(), &mut spec);
         defaults::choose(state, Some(service), &mut spec);
+        if matches!(change, Change::Edit(_)) {
+            losses::check(state, Request::EditService(&spec))?;
+        }
         losses::of_spec(state, &spec, &[], request.allow_data_loss)?;
         Ok((service, spec))
     }

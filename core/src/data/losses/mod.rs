@@ -50,6 +50,9 @@ pub enum Request<'a> {
         /// `--allow-data-loss`.
         allows_data_loss: bool,
     },
+    /// `service update` with flags gives a service this specification. Flags cannot declare a volume `external`.
+    /// `PutService` follows.
+    EditService(&'a ServiceSpec),
     /// `service rebalance`.
     Rebalance(&'a Service),
     /// `service rm` and `stack rm`, with names or identifiers.
@@ -139,6 +142,7 @@ pub fn assess(state: &State, request: Request<'_>) -> Result<Vec<Loss>, Refusal>
             new_files,
             allows_data_loss,
         } => put_service(state, spec, new_files, allows_data_loss),
+        Request::EditService(spec) => stacks::assess_edit(state, spec),
         Request::Rebalance(service) => {
             let refusal = anonymous_data::hinders_rebalance(state, service);
             let moves = |_: &String| crate::rebalance::start(state, &service.id).is_some();

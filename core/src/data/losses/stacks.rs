@@ -1,6 +1,7 @@
 //! Finds stacks that write to the same files, as when one Compose file with a fixed volume name is deployed twice.
 //!
-//! A stack *claims* the volumes that it declares without `external`, and the paths of hosts that it mounts.
+//! A stack *claims* the volumes that it declares without `external`, the paths of hosts that it mounts, and what
+//! `service update --mount-add` gives its services.
 //!
 //! | the other service | this stack claims the files | this service does not |
 //! |---|---|---|
@@ -52,13 +53,30 @@ impl Writer<'_> {
 }
 
 pub(super) fn assess(state: &State, spec: &ServiceSpec) -> Result<Vec<Loss>, Refusal> {
-    let own = writers(spec);
+    assess_writers(state, &writers(spec))
+}
+
+pub(super) fn assess_edit(state: &State, spec: &ServiceSpec) -> Result<Vec<Loss>, Refusal> {
+    let service = state.service_named(&spec.name).into_iter();
+    let before = service.flat_map(|service| writers(&service.spec));
+    let before =
+        BTreeSet::from_iter(before.map(|(storage, writer)| (storage, writer.database.is_some())));
+    let mut added = writers(spec);
+    added.retain_mut(|(storage, writer)| {
+        writer.is_claim = !writer.stack.is_empty();
+        !before.contains(&(storage.clone(), true))
+            && !before.contains(&(storage.clone(), writer.database.is_some()))
+    });
+    assess_writers(state, &added)
+}
+
+fn assess_writers(state: &State, own: &[(Storage, Writer<'_>)]) -> Result<Vec<Loss>, Refusal> {
     if own.is_empty() {
         return Ok(Vec::new());
     }
     let (all, mut losses) = (all_writers(state), BTreeMap::new());
     let mut tolerated = BTreeSet::new();
-    for (storage, writer) in &own {
+    for (storage, writer) in own {
         let others = all.get(storage).map_or(&[][..], Vec::as_slice);
         for (index, other) in others.iter().enumerate() {
             if !conflicts(state, storage, writer, other) {
@@ -70,13 +88,23 @@ pub(super) fn assess(state: &State, spec: &ServiceSpec) -> Result<Vec<Loss>, Ref
             if is_intruder && tolerated.insert((storage, index, is_database_twice)) {
                 // Whoever has paused one of two databases has ended their conflict.
                 let must_run = is_database_twice && writer.runs() && other.runs();
-                let runs_already = others.iter().any(|known| {
+                let mut known = others.iter().filter(|known| {
                     known.stack == writer.stack
                         && known.is_claim
-                        && (known.runs() || !must_run)
                         && conflicts(state, storage, known, other)
                 });
-                RefusalKind::SecondWriter.refuse((!runs_already).then(advice))?;
+                let refusal = match known.clone().next() {
+                    None => Some(advice()),
+                    Some(_) if must_run && !known.any(Writer::runs) => Some(format!(
+                        "{}: if the files belong to service {}, first scale {} to 0; otherwise, {}",
+                        describe(writer, other),
+                        writer.spec.name,
+                        other.spec.name,
+                        remedy(storage)
+                    )),
+                    Some(_) => None,
+                };
+                RefusalKind::SecondWriter.refuse(refusal)?;
             }
             let is_shared =
                 writer.is_claim && other.is_claim && !matches!(storage, Storage::Path(_));

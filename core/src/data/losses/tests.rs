@@ -134,6 +134,25 @@ fn a_stack_does_not_become_the_second_writer_of_a_database() {
 }
 
 #[test]
+fn a_flag_gives_no_stack_the_database_of_another_one() {
+    for (before, target, how, is_refused) in [
+        (("own", DATABASE), DATABASE, "external", true),
+        (("own", DATABASE), "/other", "external", true),
+        (("own", DATABASE), "/other", "external ro", false),
+        (("data", "/other"), "/elsewhere", "external", false),
+        (("data", "/other"), DATABASE, "external", true),
+        (("data", DATABASE), DATABASE, "external", false),
+    ] {
+        let mut world = World::new(1);
+        world.create(1, of_stack("prod", "data", DATABASE, ""));
+        world.create(2, of_stack("staging", before.0, before.1, "external"));
+        let edited = of_stack("staging", "data", target, how);
+        let answer = assess(&world.state, Request::EditService(&edited));
+        assert_eq!(answer.is_err(), is_refused, "{before:?} to {target}");
+    }
+}
+
+#[test]
 fn only_a_conflict_that_exists_is_tolerated() {
     for (source, prod, apart, together) in [
         ("/srv/db", "bind on=n1", "bind on=n2", "bind"),
