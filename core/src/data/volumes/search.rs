@@ -5,6 +5,8 @@ use crate::model::{
     MountKind, Node, NodeId, NodeState, ProblemKind, ReportedVolume, RuntimeKind, Volume,
     VolumeCopy,
 };
+use crate::primary;
+use crate::rules::members::MemberVolumes;
 use crate::state::State;
 
 /// The node with the only copy of a plain volume without a record; `None` if [`may_get`] alone limits the choice.
@@ -133,6 +135,16 @@ pub(crate) fn old_copies(state: &State, name: &str) -> Option<String> {
         return None;
     }
     let node = argument(&old);
+    // The other members may have replaced this one since then, and would not take it back.
+    if MemberVolumes::of(state, name)
+        .is_some_and(|members| primary::confirmed(state, members.service).is_some())
+    {
+        return Some(format!(
+            "volume {name} was removed from the cluster, but its old data is still on {}: its member copies the primary \
+             once you delete that data with `swarmlet volume rm --node {node} {name}`",
+            hostnames(old.iter().copied())
+        ));
+    }
     let backup = super::backup_advice(state, name).map_or(String::new(), |it| it + ", or ");
     Some(format!(
         "volume {name} was removed from the cluster, but its old data is still on {}: {backup}use it with `swarmlet \
