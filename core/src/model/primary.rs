@@ -198,19 +198,12 @@ impl Task {
 }
 
 impl Service {
-    /// What to do if no member is healthy. Scaling up is harmless at any time.
-    pub(crate) fn unhealthy_members_advice(&self) -> String {
-        let (name, logs) = (
-            &self.spec.name,
-            format!("read `swarmlet service logs {}`", self.spec.name),
-        );
-        match self.spec.mode.replicas() {
-            Some(1) => format!(
-                "a primary may accept no writes without a standby, so scale {name} up again if it had more members; \
-                 otherwise {logs}"
-            ),
-            _ => logs,
-        }
+    /// What may help if its only member is unhealthy. Scaling up is harmless at any time.
+    pub(crate) fn standby_advice(&self) -> Option<String> {
+        let name = &self.spec.name;
+        (self.spec.mode.replicas() == Some(1)).then(|| {
+            format!("a primary may accept no writes without a standby, so scale {name} up again if it had more members")
+        })
     }
 
     /// Describes a [`Switchover`] that has failed.

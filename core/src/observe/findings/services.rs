@@ -55,7 +55,11 @@ pub(super) fn find(state: &State, service: &Service, now: Timestamp) -> Vec<Find
         one = one.posted(DOWN, name, Some(since.after(grace)));
     } else if has_no_healthy_member {
         one.text.insert_str(0, "no member is healthy in service ");
-        one.remedy = service.unhealthy_members_advice();
+        let logs = format!("read `swarmlet service logs {name}`");
+        one.remedy = match service.standby_advice() {
+            Some(advice) => format!("{advice}; otherwise {logs}"),
+            None => logs,
+        };
         // All members are unhealthy for a moment after a failover.
         let since = since
             .max(service.updated_at)

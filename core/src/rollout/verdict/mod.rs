@@ -396,18 +396,19 @@ impl Case<'_> {
         let runs = |task: &&Task| task.status.state == TaskState::Running;
         let mut running = tally.newest.iter().copied().filter(runs);
         let name = &service.spec.name;
+        // A primary may be unhealthy until a standby has caught up, which takes as long as the data needs.
+        let is_starting = |task: &&Task| task.status.state == TaskState::Starting;
+        let awaits_standby = service.spec.has_primary() && tally.newest.iter().any(is_starting);
         if tally.job.is_some() {
             // A job may take any time.
             if running.next().is_some() {
                 return None;
             }
-        } else if let Some(task) = running.find(|task| !task.is_healthy()) {
+        } else if let Some(task) = running.find(|task| !task.is_healthy() && !awaits_standby) {
             let mut reason = format!("service {name}: task {} fails its checks", task.name());
             if service.spec.has_primary() && !tally.newest.iter().any(|task| task.is_healthy()) {
-                reason += &format!(
-                    ", and no member is healthy: {}",
-                    service.unhealthy_members_advice()
-                );
+                reason += ", and no member is healthy";
+                reason.extend(service.standby_advice().map(|advice| format!(": {advice}")));
             }
             return is_over(UNHEALTHY).then(|| tally.failure(reason, Some(task)));
         }

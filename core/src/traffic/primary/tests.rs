@@ -496,6 +496,49 @@ fn a_lost_member_is_rebuilt_only_while_a_primary_serves() {
 }
 
 #[test]
+fn a_scale_up_waits_for_the_standby_that_an_unhealthy_primary_needs() {
+    let mut cluster = Cluster::new();
+    cluster.0.scale(1, 1);
+    cluster.run(5);
+    cluster.eject(1, true);
+    cluster.0.scale(1, 2);
+    let goal = Goal {
+        aim: Aim::Tasks,
+        ..cluster.goal()
+    };
+    cluster.0.settle();
+    let standby = cluster.member(2);
+    cluster.0.report(&standby.id, TaskState::Starting);
+    cluster.0.pass(Duration::from_secs(200));
+    assert_eq!(cluster.judge(1, &goal).verdict, Verdict::Open);
+    cluster.run(70);
+    assert!(cluster.judge(1, &goal).failure().is_some());
+}
+
+#[test]
+fn a_member_is_not_offered_its_removed_volume_while_a_primary_serves() {
+    use crate::volumes::{old_copies, report};
+    let mut cluster = Cluster::new();
+    let (name, mut list) = ("db-2".to_owned(), crate::model::VolumeList::default());
+    list.volumes.push(crate::model::ReportedVolume {
+        name: name.clone(),
+        identity: "old".to_owned(),
+        ..Default::default()
+    });
+    cluster
+        .0
+        .ok(report(&cluster.0.state, &node_id(cluster.host(2)), &list).unwrap());
+    cluster.0.scale(1, 1);
+    cluster.run(5);
+    cluster.0.ok(Command::RemoveVolume { name });
+    for (claim, advice) in [(Passes, "copies the primary"), (Fails, "volume use")] {
+        cluster.claim(1, claim);
+        let text = old_copies(&cluster.0.state, "db-2").unwrap();
+        assert!(text.contains(advice), "{text}");
+    }
+}
+
+#[test]
 fn the_latest_backup_is_not_restored_for_a_lost_or_rebuilt_member() {
     use crate::losses::{Request, assess};
     let mut cluster = Cluster::new();
