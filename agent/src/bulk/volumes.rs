@@ -502,7 +502,7 @@ impl Volumes {
 fn check_no_mounts(name: &str, directory: &Path) -> io::Result<()> {
     inner_mounts(directory)?.first().map_or(Ok(()), |mount| {
         Err(io::Error::other(format!(
-            "volume {name} cannot be replaced, because {mount} is a mount point inside it, and nothing has changed: unmount \
+            "{mount} is a mount point inside volume {name}, so nothing has changed: unmount \
              it on that node and try again, or restore into the present directories with `--path .`"
         )))
     })

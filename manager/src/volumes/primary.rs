@@ -165,8 +165,8 @@ impl Volumes {
         let driven = self.begin(operation).await?;
         let unsaved = |error| {
             failed(format_args!(
-                "cannot save the present data, so nothing has changed: {error}; only to discard that data, or after you \
-                 have saved it with `swarmlet volume backup --dump COMMAND {name} FILE`, pass --no-safety-dump"
+                "cannot save the present data, so nothing has changed: {error}; repair that, and repeat the restore; only \
+                 to discard that data, or after you have saved it with `swarmlet volume backup --dump COMMAND {name} FILE`, pass --no-safety-dump"
             ))
         };
         let prepare = async {

@@ -48,7 +48,7 @@ pub(super) fn needless(state: &State, name: &str, backup_at: Option<Timestamp>) 
             "is lost"
         }
         Some(volume) if backup_at.is_some_and(|at| at < volume.filled()) => {
-            "has got its data after the latest backup"
+            "was filled after the latest backup"
         }
         Some(_) => return None,
     };
@@ -113,21 +113,25 @@ pub(super) fn load(state: &State, load: &Operation) -> Vec<Loss> {
     let Some(members) = MemberVolumes::of(state, &name) else {
         return vec![LossKind::Data.of(&name, format!("This changes the data of volume {name}."))];
     };
+    let service = &members.service.spec.name;
     let fate = if load.kept_as.is_some() {
-        "dumped first"
+        "is dumped first"
     } else {
-        "not saved"
+        "is not saved"
     };
-    let serves = if members.incomplete().is_none() {
-        format!(
-            "Service {} has a primary, and loses all that was written since the backup. ",
-            members.service.spec.name
-        )
-    } else {
-        String::new()
+    let text = match members.incomplete() {
+        None => format!(
+            "Service {service} has a primary, and loses all that was written since the backup. The present data {fate}."
+        ),
+        Some(incomplete) => {
+            let earlier = incomplete.safety_dump.iter();
+            let earlier = earlier
+                .map(|place| format!(" The data from before the failed restore stays in {place}."));
+            format!(
+                "Service {service} returns to the time of the backup. Its incomplete data {fate}.{}",
+                String::from_iter(earlier)
+            )
+        }
     };
-    vec![LossKind::Data.of(
-        &members.backup_name(),
-        format!("{serves}The present data is {fate}."),
-    )]
+    vec![LossKind::Data.of(&members.backup_name(), text)]
 }
