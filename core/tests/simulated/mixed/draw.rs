@@ -201,6 +201,15 @@ pub(super) fn careless_scenario(mut random: Random, ignored: &str) -> String {
             );
             draw.repairs
                 .extend((1..=4).map(|number| format!("yes copy-rm data|files n{number}")));
+        } else if draw.chance(8) {
+            for line in [
+                "yes scale web 2|3",
+                "run 9s",
+                "yes eject web 1|2",
+                "yes scale web 1",
+            ] {
+                draw.say(line);
+            }
         } else {
             let command = draw.pick(&CARELESS_COMMANDS);
             draw.say(&format!("yes {command}"));
