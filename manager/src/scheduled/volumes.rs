@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use swarmlet_core::backup_schedule::planned;
+use swarmlet_core::backup_schedule::{planned, precedes_dump};
 use swarmlet_core::backup_sets::{BackupSet, Item, sibling_set};
 use swarmlet_core::model::{BackupMethod, Node};
 use swarmlet_core::operations::companions;
@@ -63,8 +63,11 @@ impl Attempt<'_> {
         let mut groups = BTreeMap::<_, (Vec<_>, Vec<_>)>::new();
         for (name, method) in copies {
             let is_live = method == BackupMethod::Live;
-            // The copy of an earlier attempt is older than the dump. It stays if its node cannot make another.
-            let is_outdated = is_live && has_new_dump && plan_live_backup(&state, &name).is_ok();
+            // The copy of an earlier attempt may be older than a dump, also one that a lost leader has stored. It stays if
+            // its node cannot make another.
+            let is_outdated = is_live
+                && (has_new_dump || precedes_dump(&state, &name))
+                && plan_live_backup(&state, &name).is_ok();
             if !is_stored(&name) || is_outdated {
                 let (live, stopped) = groups
                     .entry(companions(&state, &name).into_iter().min())

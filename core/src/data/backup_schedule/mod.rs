@@ -204,6 +204,16 @@ pub fn recorded_backup<'a>(state: &'a State, name: &str) -> Option<&'a LastBacku
     Some(&shared.find(|note| note.volume == name)?.backup)
 }
 
+/// Whether the last backup of a volume began before that of a marked database. Rows of that dump may lack their uploads.
+#[must_use]
+pub fn precedes_dump(state: &State, name: &str) -> bool {
+    let began = |name: &str| recorded_backup(state, name).map(|backup| backup.at);
+    let mut dumps = planned(state).into_iter();
+    dumps.any(|(other, method)| {
+        matches!(method, BackupMethod::Dump(_)) && began(&other) > began(name)
+    })
+}
+
 /// All mounts of a volume in the specifications of services.
 pub(crate) fn mounts_of<'a>(
     state: &'a State,

@@ -121,3 +121,25 @@ fn uploads_and_a_database_do_not_replace_each_other() {
         );
     }
 }
+
+#[test]
+fn the_state_says_whether_a_live_copy_is_older_than_a_dump() {
+    let mut world = world(|spec| {
+        mark(spec);
+        spec.labels
+            .insert("swarmlet.backup.wal".to_owned(), "postgres".to_owned());
+    });
+    let backups = [("data", 1), ("wal", 2), ("data", 3)];
+    let verdicts = backups.map(|(name, at)| {
+        world.ok(Command::NoteBackup(Box::new(BackupNote {
+            volume: name.to_owned(),
+            data: world.state.volume(name).unwrap().data(),
+            backup: LastBackup {
+                at: Timestamp(at),
+                ..LastBackup::default()
+            },
+        })));
+        backup_schedule::precedes_dump(&world.state, "data")
+    });
+    assert_eq!(verdicts, [false, true, false]);
+}
