@@ -10,9 +10,9 @@ use crate::model::{
 };
 use crate::one_off::steps;
 use crate::orchestrator::{kept_ports, member_stops, ports::is_deaf, slot::is_steady, updater};
-use crate::safe_rollback;
 use crate::scheduler::{self, dependencies};
 use crate::state::State;
+use crate::{primary, safe_rollback};
 
 impl Case<'_> {
     /// [`Progress::outlook`](super::Progress::outlook) of a service whose tasks do not all run yet.
@@ -66,6 +66,16 @@ impl Case<'_> {
             let warm_up = Value::Duration(service.spec.release.warm_up());
             return format!(
                 "requests to its new tasks fail or get no response; that is allowed for a warm-up of {warm_up}"
+            );
+        }
+        let tasks = state.tasks_of(&service.id);
+        let watch_end = tasks
+            .filter_map(|task| primary::watched_until(state, service, task))
+            .max();
+        if let Some(end) = watch_end.filter(|&end| self.now < end) {
+            return format!(
+                "watches the health of the remaining members for another {}",
+                self.left(end)
             );
         }
         let limit = service.spec.update.progress_deadline();

@@ -365,7 +365,13 @@ fn a_scale_down_fails_if_the_remaining_member_turns_unhealthy() {
             cluster.run(1);
         }
         cluster.run(5);
-        assert_eq!(cluster.judge(1, &goal).verdict, Verdict::Open);
+        let report = cluster.judge(1, &goal);
+        assert_eq!(report.verdict, Verdict::Open);
+        let outlook = report.progress.outlook.unwrap();
+        assert!(
+            outlook.starts_with("watches the health of the remaining members"),
+            "{outlook}"
+        );
         cluster.eject(1, !stays_healthy);
         cluster.run(12);
         assert_eq!(
