@@ -121,11 +121,12 @@ def watch_until_stuck(patroni: subprocess.Popen[bytes]) -> None:
         synchronous = {member for member, (_, details) in answers.items() if details.get("sync_standby")}
         details = answers[primary][1] if primary else {}
         streaming = {row["application_name"] for row in details.get("replication", []) if row["state"] == "streaming"}
+        # The primary lists a lost member for some seconds, and its successor has the same name.
+        is_running = answers[NAME][1].get("state") == "running"
 
-        if synchronous & streaming and NAME in (primary, *streaming):
+        if is_running and synchronous & streaming and NAME in (primary, *streaming):
             HEALTHY.touch()
-            if DATA.exists():
-                shutil.rmtree(PREVIOUS, ignore_errors=True)
+            shutil.rmtree(PREVIOUS, ignore_errors=True)
         else:
             HEALTHY.unlink(missing_ok=True)
 
