@@ -58,6 +58,9 @@ pub struct PrimaryStatus {
     /// Whether clients are held until a user restores the data. Clients of the API cannot derive this.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub awaits_restore: bool,
+    /// Whether clients are held until the leader has loaded the dump of a restored cluster.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub awaits_dump: bool,
 }
 
 /// The wait for another member to take over from a primary that was told to stop.

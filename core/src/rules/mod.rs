@@ -72,6 +72,9 @@ pub(crate) const FILLED_VOLUMES: u32 = 6;
 /// The schema in which a node that is drained for a reboot may start tasks.
 pub(crate) const RESTARTS_BEFORE_REBOOT: u32 = 6;
 
+/// The schema in which a service says that it waits for the dump of a restored cluster.
+pub(crate) const AWAITED_DUMPS: u32 = 6;
+
 /// Whether every manager applies the rules that came with this schema.
 pub(crate) fn is_in_force(state: &State, schema: u32) -> bool {
     let cluster = state.cluster();

@@ -4096,6 +4096,8 @@ pub struct PrimaryStatus {
     pub empty_volumes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     #[prost(bool, tag = "10")]
     pub awaits_restore: bool,
+    #[prost(bool, tag = "700")]
+    pub awaits_dump: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Switchover {

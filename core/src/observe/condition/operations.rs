@@ -7,7 +7,14 @@ use crate::model::{NodeState, Operation, OperationKind, OperationPhase, Task};
 pub(super) fn in_progress(seen: &Seen<'_>) -> Option<(Word, String)> {
     let tasks = seen.tasks.iter();
     let found = tasks.flat_map(|task| of_task(seen, task));
-    let (word, operation) = found.min_by_key(|(word, _)| *word)?;
+    let Some((word, operation)) = found.min_by_key(|(word, _)| *word) else {
+        let text = "clients wait until its dump is loaded after the restore of the cluster";
+        return seen
+            .service
+            .primary
+            .awaits_dump
+            .then(|| (Word::Restoring, text.to_owned()));
+    };
     let (kind, subject) = (operation.kind, operation.subject());
     Some((word, format!("the {kind} of {subject} is in progress")))
 }

@@ -21,8 +21,12 @@ pub fn is_loading(state: &State, service: &Service) -> bool {
 
 /// Whether a restore runs, or will begin without a user.
 pub(crate) fn is_restoring(state: &State, service: &Service) -> bool {
-    is_loading(state, service)
-        || MemberVolumes::of_service(state, service).any(MemberVolumes::awaits_dump)
+    is_loading(state, service) || awaits_dump(state, service)
+}
+
+/// Whether a restored cluster has yet to load the dump of a service.
+pub(super) fn awaits_dump(state: &State, service: &Service) -> bool {
+    MemberVolumes::of_service(state, service).any(MemberVolumes::awaits_dump)
 }
 
 fn loads<'a>(state: &'a State, service: &'a Service) -> impl Iterator<Item = &'a Operation> {

@@ -49,6 +49,7 @@ use crate::model::{
     Availability, Node, NodeId, NodeState, PrimaryClaim, PrimaryNote, PrimaryStatus, Service,
     Switchover, Task, TaskId, TaskState, TaskStatus, Timestamp,
 };
+use crate::rules::{AWAITED_DUMPS, is_in_force};
 use crate::state::State;
 
 pub(crate) use empty_volumes::{other_copies_of, reason_not_to_place};
@@ -191,6 +192,9 @@ fn next_status(state: &State, service: &Service, now: Timestamp) -> PrimaryStatu
     }
     status.switchover = switchover(state, service, now);
     status.awaits_restore = holds_clients(state, service) && !is_restoring(state, service);
+    status.awaits_dump = is_in_force(state, AWAITED_DUMPS)
+        && holds_clients(state, service)
+        && hold::awaits_dump(state, service);
     let eligible: Vec<&Task> = claimants(state, service)
         .filter(|task| !status.is_copying(task))
         .collect();

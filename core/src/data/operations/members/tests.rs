@@ -380,9 +380,18 @@ fn a_lost_cluster_starts_empty_and_holds_clients_until_the_load() {
     assert!(
         matches!(next_return(&world.state).next(), Some(NextReturn::Restore(lost)) if lost.name == "db-1")
     );
+    let word = |world: &mut World| {
+        world.settle();
+        let (state, service) = (&world.state, members(world).service);
+        crate::condition::of(service, state.tasks(), state.nodes(), world.now)
+            .word
+            .to_string()
+    };
+    assert_eq!(word(&mut world), "restoring");
     let load = begin_load(&mut world);
     assert!(take(&mut world, &load, Action::Succeed));
     assert!(!is_held(&world) && world.state.cluster().unwrap().returning.is_none());
+    assert_eq!(word(&mut world), "running");
     assert!(
         members(&world)
             .records()
