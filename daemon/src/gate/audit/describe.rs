@@ -132,6 +132,8 @@ fn with_object(rpc: &str, message: &[u8]) -> Option<(&'static str, String)> {
         "Control/RemoveVolume" => ("volume rm", read::<v1::RemoveVolumeRequest>(message).name),
         "Control/RemoveVolumeCopy" => ("volume rm --node", read::<v1::VolumeCopyRequest>(message).name),
         "Control/UseVolume" => ("volume use", read::<v1::VolumeCopyRequest>(message).name),
+        // Only its refusal is recorded. A viewer's command ends there.
+        "Control/AssessLosses" => assessed(read(message))?,
         "VolumeData/BackUp" | "VolumeData/BackUpLive" => ("volume backup", read_bulk::<v1::BackUpVolumeRequest>(message).name),
         "VolumeData/Relocate" => ("volume move", read_bulk::<v1::MoveVolumeRequest>(message).name),
         "VolumeData/Restore" | "VolumeData/Recover" | "VolumeData/Retrieve" => match read_bulk::<v1::RestoreVolumeRequest>(message) {
@@ -141,6 +143,23 @@ fn with_object(rpc: &str, message: &[u8]) -> Option<(&'static str, String)> {
         }
         _ => return None,
     })
+}
+
+/// The command that asks for its losses, and its first object.
+fn assessed(request: v1::AssessLossesRequest) -> Option<(&'static str, String)> {
+    use v1::AssessedAction as Action;
+    let call = match request.action() {
+        Action::Unspecified => return None,
+        Action::DrainNodes => "node update --availability drain",
+        Action::DemoteNodes => "node update --role worker",
+        Action::RemoveNodes => "node rm",
+        Action::Leave | Action::LeaveAtOnce | Action::EndCluster => "down",
+        Action::RemoveServices => "service rm",
+        Action::GiveUpVolume => "volume rm",
+        Action::UseCopy => "volume use",
+        Action::RemoveCopy => "volume rm --node",
+    };
+    Some((call, request.names.into_iter().next().unwrap_or_default()))
 }
 
 fn node_update(request: &v1::UpdateNodeRequest, state: &State) -> Option<String> {
@@ -205,5 +224,27 @@ fn read_bulk<M: Message + Default>(frame: &[u8]) -> M {
     match read::<v1::BulkFrame>(frame).kind {
         Some(v1::bulk_frame::Kind::Message(message)) => read(&message),
         _ => M::default(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_question_about_losses_has_the_name_of_its_command() {
+        let rpc = Rpc::at("/swarmlet.v1.Control/AssessLosses").unwrap();
+        for (action, call) in [
+            (v1::AssessedAction::RemoveServices, "service rm"),
+            (v1::AssessedAction::RemoveNodes, "node rm"),
+            (v1::AssessedAction::RemoveCopy, "volume rm --node"),
+        ] {
+            let request = v1::AssessLossesRequest {
+                action: action.into(),
+                names: vec!["web".to_owned(), "other".to_owned()],
+            };
+            let described = describe(rpc, &request.encode_to_vec(), &State::default());
+            assert_eq!(described, Some((call.to_owned(), "web".to_owned())));
+        }
     }
 }
