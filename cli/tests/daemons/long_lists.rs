@@ -60,10 +60,14 @@ fn slow_each_list_is_accepted_at_its_limit() {
 }
 
 fn file(place: &str, entry: &str) -> Value {
+    // A deployment has as many changes at most, and two of them are the service and its network.
+    let count = if matches!(place, "configs" | "secrets") {
+        MAX_ENTRIES - 2
+    } else {
+        MAX_ENTRIES
+    };
     let numbered = |text: &str| {
-        Vec::from_iter(
-            (3_000..3_000 + MAX_ENTRIES).map(|number| text.replace('#', &number.to_string())),
-        )
+        Vec::from_iter((3_000..3_000 + count).map(|number| text.replace('#', &number.to_string())))
     };
     let mut file = json!({"services": {"web": {"image": "whoami", "scale": 0}}});
     let list = place
