@@ -1,6 +1,9 @@
 //! What the program cannot carry reaches the stack, and a connection stays on its path.
 
-use socket2::{Domain, Protocol, Socket, Type};
+use std::io;
+use std::os::fd::AsRawFd;
+
+use socket2::{Domain, Socket, Type};
 use swarmlet_kernel_path::{Carriage, Key, Obstacle, Plan};
 
 use crate::network::{A1, A2, A3, B1, CLIENT, HOST1, HOST2, ROUTER};
@@ -100,14 +103,33 @@ fn a_front_is_carried_while_its_containers_have_veths() {
     });
 }
 
+/// The request for a cookie of TCP Fast Open adds 4 bytes to the usual 20. So does Multipath TCP, which some systems disable.
+fn socket_with_long_syn() -> io::Result<Socket> {
+    let socket = Socket::new(Domain::IPV4, Type::STREAM, None)?;
+    let (on, option) = (1_i32, libc::TCP_FASTOPEN_CONNECT);
+    // SAFETY: The socket is open, and the pointer leads to the four bytes of `on`.
+    let result = unsafe {
+        libc::setsockopt(
+            socket.as_raw_fd(),
+            libc::IPPROTO_TCP,
+            option,
+            (&raw const on).cast(),
+            4,
+        )
+    };
+    if result == 0 {
+        Ok(socket)
+    } else {
+        Err(io::Error::last_os_error())
+    }
+}
+
 #[test]
 fn a_syn_without_room_for_the_option_goes_to_the_stack() {
     in_world(|world| {
         world.serve_both(&[B1]);
         for way in WAYS {
-            // Multipath TCP adds 4 bytes to the usual 20.
-            let multipath = || Socket::new(Domain::IPV4, Type::STREAM, Some(Protocol::MPTCP));
-            let socket = way.client().inside(multipath).unwrap();
+            let socket = way.client().inside(socket_with_long_syn).unwrap();
             let connection = Connection::open(socket, way.address()).unwrap();
             assert_eq!(connection.server, STACK, "{way:?}");
             connection.ping();
