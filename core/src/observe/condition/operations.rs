@@ -3,7 +3,7 @@
 use super::{Seen, Word};
 use crate::model::{NodeState, Operation, OperationKind, OperationPhase, Task};
 
-/// The operation that a live task takes part in, with its description.
+/// The operation that a live task takes part in, or the load that the service waits for, with its description.
 pub(super) fn in_progress(seen: &Seen<'_>) -> Option<(Word, String)> {
     let tasks = seen.tasks.iter();
     let found = tasks.flat_map(|task| of_task(seen, task));

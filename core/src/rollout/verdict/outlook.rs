@@ -68,11 +68,7 @@ impl Case<'_> {
                 "requests to its new tasks fail or get no response; that is allowed for a warm-up of {warm_up}"
             );
         }
-        let tasks = state.tasks_of(&service.id);
-        let watch_end = tasks
-            .filter_map(|task| primary::watched_until(state, service, task))
-            .max();
-        if let Some(end) = watch_end.filter(|&end| self.now < end) {
+        if let Some(end) = primary::watch_end(state, service, self.now) {
             return format!(
                 "watches the health of the remaining members for another {}",
                 self.left(end)

@@ -56,7 +56,7 @@ pub(crate) use empty_volumes::{other_copies_of, reason_not_to_place};
 pub(crate) use hold::is_restoring;
 pub use hold::{holds_clients, is_loading};
 pub use node_drain::{DrainProgress, drain_progress};
-pub(crate) use scale_down::{is_watched, watched_until};
+pub(crate) use scale_down::{is_watched, watch_end, watched_until};
 pub(crate) use vacancy::{Vacancy, vacancy, vacancy_in};
 
 /// How long the members get to choose a primary. Patroni and Sentinel need about 30 s with their defaults.
@@ -191,10 +191,10 @@ fn next_status(state: &State, service: &Service, now: Timestamp) -> PrimaryStatu
             .extend(empty_volumes::partial_copies(state, task));
     }
     status.switchover = switchover(state, service, now);
-    status.awaits_restore = holds_clients(state, service) && !is_restoring(state, service);
-    status.awaits_dump = is_in_force(state, AWAITED_DUMPS)
-        && holds_clients(state, service)
-        && hold::awaits_dump(state, service);
+    let is_held = holds_clients(state, service);
+    status.awaits_restore = is_held && !is_restoring(state, service);
+    status.awaits_dump =
+        is_held && is_in_force(state, AWAITED_DUMPS) && hold::awaits_dump(state, service);
     let eligible: Vec<&Task> = claimants(state, service)
         .filter(|task| !status.is_copying(task))
         .collect();

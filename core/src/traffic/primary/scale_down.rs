@@ -39,6 +39,13 @@ pub(crate) fn watched_until(state: &State, service: &Service, task: &Task) -> Op
     )
 }
 
+/// When the watch for the tasks that have ended is over; `None` if it is over already.
+pub(crate) fn watch_end(state: &State, service: &Service, now: Timestamp) -> Option<Timestamp> {
+    let tasks = state.tasks_of(&service.id);
+    let ends = tasks.filter_map(|task| watched_until(state, service, task));
+    ends.max().filter(|&end| now < end)
+}
+
 /// Whether the health of the members may still be that from before a scale-down.
 pub(crate) fn is_watched(state: &State, service: &Service, now: Timestamp) -> bool {
     let has_check = service
@@ -51,10 +58,7 @@ pub(crate) fn is_watched(state: &State, service: &Service, now: Timestamp) -> bo
         task.is_live() && is_on_ready_node(state, task) && is_removed(state, service, task)
     };
     let mut tasks = state.tasks_of(&service.id);
-    has_check
-        && tasks.any(|task| {
-            stops(task) || watched_until(state, service, task).is_some_and(|end| now < end)
-        })
+    has_check && (tasks.any(stops) || watch_end(state, service, now).is_some())
 }
 
 fn is_removed(state: &State, service: &Service, task: &Task) -> bool {
