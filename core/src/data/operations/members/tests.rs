@@ -400,6 +400,20 @@ fn a_lost_cluster_starts_empty_and_holds_clients_until_the_load() {
 }
 
 #[test]
+fn the_wait_for_a_dump_is_recorded_only_if_all_managers_know_it() {
+    for (schema, is_recorded) in [(5, false), (6, true)] {
+        let mut world = lost_cluster();
+        bring_back(&mut world);
+        std::sync::Arc::make_mut(world.state.cluster.as_mut().unwrap()).schema = schema;
+        for command in primary::advance(&world.state, world.now) {
+            world.ok(command);
+        }
+        assert!(is_held(&world));
+        assert_eq!(members(&world).service.primary.awaits_dump, is_recorded);
+    }
+}
+
+#[test]
 fn no_dump_replaces_the_data_of_a_survivor() {
     for is_late in [false, true] {
         let mut world = lost_cluster();
