@@ -4,7 +4,7 @@
 //! between two failures of an update. The others are removed one by one, from the fullest group of each
 //! placement preference, and within the group from the node with the most tasks of the service. Among equals, the
 //! highest number is removed. An even distribution therefore stays even. A service with the strategy `binpack`
-//! instead removes tasks from the node that has the fewest. The slot of a primary is removed last.
+//! instead removes tasks from the node that has the fewest. The slot of a primary is removed last, and no slot during a switchover.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -34,6 +34,12 @@ pub(super) fn slots(
     let (mut idle, mut doubtful) = (Vec::new(), Vec::new());
     let mut root = Group::default();
     let occupied = || slots.iter().filter(|(_, slot)| slot.is_occupied());
+    // The stopped primary may have to start again. If another member takes over, its slot is the first to go.
+    let is_switching =
+        primary::switchover(state, service, now).is_some_and(|wait| !wait.has_failed);
+    if is_switching && count < occupied().count() {
+        return gone;
+    }
     let primary = primary::reachable(state, &service.primary).map(|task| task.slot);
     let kept = primary.filter(|_| count < occupied().count());
     for (&number, slot) in occupied().filter(|(number, _)| Some(**number) != kept) {

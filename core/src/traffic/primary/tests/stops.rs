@@ -128,6 +128,20 @@ fn scaling_down_keeps_the_primary() {
 }
 
 #[test]
+fn a_scale_down_during_the_drain_of_the_primary_keeps_the_members_that_run() {
+    let mut cluster = Cluster::new();
+    cluster.0.availability(cluster.host(1), Availability::Drain);
+    assert_eq!(cluster.run(5), [1]);
+    cluster.0.scale(1, 2);
+    assert!(cluster.run(5).is_empty());
+    cluster.claim(2, Passes);
+    assert!(cluster.run(5).is_empty());
+    let mut slots = Vec::from_iter(cluster.0.members().iter().map(|task| task.slot));
+    slots.sort_unstable();
+    assert_eq!(slots, [2, 3]);
+}
+
+#[test]
 fn a_scale_down_fails_if_the_remaining_member_turns_unhealthy() {
     for stays_healthy in [true, false] {
         let mut cluster = Cluster::with(&["db"], |db| {
