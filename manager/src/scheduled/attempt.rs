@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use swarmlet_aws::store::{Store, StoreError};
-use swarmlet_core::backup_schedule::planned;
+use swarmlet_core::backup_schedule::{planned, renews_cluster};
 use swarmlet_core::backup_sets::{self, BackupSet, Item};
 use swarmlet_core::model::{BackupSchedule, ClusterId, GoodBackup, Location, Timestamp};
 use swarmlet_core::state::State;
@@ -165,8 +165,8 @@ impl Attempt<'_> {
         if !outcome.failures.is_empty() {
             self.mark(&Item::Incomplete, INCOMPLETE).await?;
         }
-        // A cluster that was restored from this set must not replace its origin.
-        if !has(&Item::Cluster) {
+        if !has(&Item::Cluster) || (outcome.failures.is_empty() && renews_cluster(&state, self.set))
+        {
             self.state(state).await?;
         }
         if outcome.failures.is_empty() && has(&Item::Incomplete) {

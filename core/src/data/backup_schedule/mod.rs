@@ -12,7 +12,8 @@
 //!
 //! - [`due`] reads only the state and the time. A new leader therefore neither skips nor repeats a set.
 //! - A volume's tasks stop for one successful copy per set, however often other parts of the set fail.
-//! - The cluster's backup is written last, and once. If a marked volume is missing, the set is first marked as incomplete.
+//! - The cluster's backup is written last. If a marked volume is missing, the set is first marked as incomplete. The attempt
+//!   that completes the set writes the cluster's backup again: see [`renews_cluster`].
 //! - Sets are removed only after the destination has listed newer ones: see [`removals`](crate::backup_sets::removals).
 //!
 //! # Failures
@@ -130,6 +131,15 @@ pub fn due(state: &State, now: Timestamp) -> Option<Due> {
 pub fn is_paused(state: &State, now: Timestamp) -> bool {
     let cluster = state.cluster().filter(|it| it.returning.is_some());
     cluster.is_some_and(|it| now.since(Timestamp(it.incarnation)) < RETURN_WITHIN)
+}
+
+/// Whether the attempt that completes a set replaces the cluster's backup of an earlier attempt, which may have the mistake
+/// that made a volume fail. A cluster that was restored from this set must not replace its origin.
+#[must_use]
+pub fn renews_cluster(state: &State, set: Timestamp) -> bool {
+    state
+        .cluster()
+        .is_some_and(|cluster| set.0 >= cluster.incarnation)
 }
 
 /// The volumes of the next set, by name. A local volume without a record has no data yet. If services disagree, a dump

@@ -246,3 +246,14 @@ fn a_mark_without_effect_is_refused() {
 fn a_schedule_that_is_turned_on_again_keeps_as_many_sets_as_it_finds() {
     assert_eq!([0, 28, 5000].map(keep_for), [7, 29, 1000]);
 }
+
+#[test]
+fn only_the_incarnation_that_began_a_set_renews_its_cluster() {
+    let mut world = hourly();
+    let set = world.now;
+    assert!(renews_cluster(&world.state, set));
+    std::sync::Arc::make_mut(world.state.cluster.as_mut().unwrap()).incarnation =
+        set.after(MINUTE).0;
+    assert!(!renews_cluster(&world.state, set));
+    assert!(renews_cluster(&world.state, set.after(MINUTE * 2)));
+}
