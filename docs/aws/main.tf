@@ -265,6 +265,8 @@ resource "aws_autoscaling_group" "hosts" {
     aws_iam_role_policy.files,
     aws_iam_role_policy.optional,
     terraform_data.storage,
+    # Restored tasks mount the file system at once, and a host that outlives its mount target cannot unmount it.
+    aws_efs_mount_target.zone,
   ]
 
   lifecycle {

@@ -16,6 +16,21 @@ output "backups" {
   value = local.backups
 }
 
+# Docker calls the kernel without mount.nfs. It resolves a name only in `addr`, and not with the type `nfs4`.
+# In each zone, the name resolves to that zone's mount target. The other options are those of AWS's mount helper.
+output "efs_volume" {
+  description = "With `efs`, the lines for a Compose file: `terraform output -raw efs_volume`"
+  value       = !var.efs ? null : <<-END
+    volumes:
+      shared-uploads:
+        x-backup: live
+        driver_opts:
+          type: nfs
+          device: ":/"
+          o: "addr=${data.aws_efs_file_system.shared[0].dns_name},nfsvers=4.1,rsize=1048576,wsize=1048576,hard,timeo=600,retrans=2,noresvport"
+  END
+}
+
 output "admin_policy" {
   description = "Attach this policy to users and roles that use `--host aws://`. It gives root access to the hosts."
   value       = aws_iam_policy.admin.arn

@@ -92,6 +92,12 @@ variable "backup_bucket" {
   default     = ""
 }
 
+variable "efs" {
+  description = "Whether all hosts share an encrypted EFS file system, for example for uploads. The template never deletes it."
+  type        = bool
+  default     = false
+}
+
 variable "log_days" {
   description = "Days for which CloudWatch keeps the logs of containers, such as 7, 30 or 365. With 0, logs stay on the hosts."
   type        = number

@@ -71,6 +71,25 @@ def resources(role: str, action: str) -> set[str]:
     }
 
 
+def create_subnets(zones: str) -> tuple[str, list[str]]:
+    """A new VPC, and a private subnet for each letter."""
+    ec2 = aws("ec2")
+    vpc = ec2.create_vpc(CidrBlock="10.1.0.0/16")["Vpc"]["VpcId"]
+    return vpc, [
+        ec2.create_subnet(VpcId=vpc, CidrBlock=f"10.1.{n}.0/24", AvailabilityZone=f"eu-west-1{zone}")["Subnet"]["SubnetId"]
+        for n, zone in enumerate(zones)
+    ]
+
+
+def file_system() -> Any:
+    (found,) = aws("efs").describe_file_systems()["FileSystems"]
+    return found
+
+
+def mount_targets() -> Any:
+    return aws("efs").describe_mount_targets(FileSystemId=file_system()["FileSystemId"])["MountTargets"]
+
+
 def join(name: str, bucket: str) -> str:
     return f"swarmlet join --aws {name} --restore-from s3://{bucket}/{name} --backup-to s3://{bucket}/{name}"
 
@@ -154,12 +173,7 @@ class Cases(unittest.TestCase):
         self.assertEqual(Host("prod", flags="--restore-from URL").boot()[-1],
                          f"swarmlet join --aws prod --restore-from s3://{BUCKET}/prod")
 
-        ec2 = aws("ec2")
-        vpc = ec2.create_vpc(CidrBlock="10.1.0.0/16")["Vpc"]["VpcId"]
-        subnets = [
-            ec2.create_subnet(VpcId=vpc, CidrBlock=f"10.1.{n}.0/24", AvailabilityZone=f"eu-west-1{zone}")["Subnet"]["SubnetId"]
-            for n, zone in enumerate("abab")
-        ]
+        _, subnets = create_subnets("abab")
         secret, key = f"arn:aws:secretsmanager:eu-west-1:{ACCOUNT}:secret:rds!db-1", f"arn:aws:kms:eu-west-1:{ACCOUNT}:key/1"
         second = Template(
             name="prod-eu", deploy_document=False, instance_type="t4g.small", min_size=1, max_size=2, log_days=30,
@@ -195,6 +209,51 @@ class Cases(unittest.TestCase):
         first.variables["domain"] = ""
         first.apply()
         self.assertEqual(listeners(), {80: "forward"})
+
+    def test_efs_changes_no_host_and_is_never_deleted(self) -> None:
+        template = Template(release=RELEASE, zones=["a", "b"])
+        before, started = template.apply(), instances()
+        self.assertEqual(aws("efs").describe_file_systems()["FileSystems"], [])
+
+        added = ["terraform_data.efs[0]", "aws_security_group.efs[0]", *(f'aws_efs_mount_target.zone["eu-west-1{z}"]' for z in "ab")]
+        template.variables["efs"] = True
+        self.assertEqual(template.plan(), dict.fromkeys(added, ["create"]) | {"data.aws_efs_file_system.shared[0]": ["read"]})
+        outputs = template.apply()
+        self.check_settled(template)
+        created = file_system()["FileSystemId"]
+        self.assertEqual((file_system()["Encrypted"], file_system()["ThroughputMode"]), (True, "elastic"))
+        page = (REPOSITORY / "docs/reference/aws-template.md").read_text()
+        self.assertIn(f"```yaml\n{outputs['efs_volume'].replace(created, 'fs-0123456789abcdef0')}```", page)
+        self.assertEqual(len(mount_targets()), 2)
+        for target in mount_targets():
+            ids = aws("efs").describe_mount_target_security_groups(MountTargetId=target["MountTargetId"])["SecurityGroups"]
+            (group,) = aws("ec2").describe_security_groups(GroupIds=ids)["SecurityGroups"]
+            (rule,) = group["IpPermissions"]
+            self.assertEqual((rule["IpProtocol"], rule["FromPort"], rule["ToPort"], rule["IpRanges"]), ("tcp", 2049, 2049, []))
+            self.assertEqual([each["GroupId"] for each in rule["UserIdGroupPairs"]], [outputs["host_security_group"]])
+
+        template.variables["efs"] = False
+        self.assertEqual(template.apply(), before)
+        self.assertEqual((file_system()["FileSystemId"], mount_targets()), (created, []))
+        template.variables["efs"] = True
+        self.assertEqual((template.apply(), instances()), (outputs, started))
+        template.destroy()
+        self.assertEqual((file_system()["FileSystemId"], mount_targets()), (created, []))
+
+    def test_efs_with_several_subnets_in_a_zone(self) -> None:
+        vpc, subnets = create_subnets("abcbcb")
+        template = Template(release=RELEASE, efs=True, subnets=subnets[:2], host_subnets=subnets[2:5])
+        self.assertRaisesRegex(Failed, "turn on DNS resolution and DNS hostnames", template.plan)
+        aws("ec2").modify_vpc_attribute(VpcId=vpc, EnableDnsHostnames={"Value": True})
+
+        plain = aws("efs").create_file_system(CreationToken="swarmlet-prod", Encrypted=False)
+        self.assertRaisesRegex(Failed, "is not encrypted", template.apply)
+        self.assertEqual(groups(), {})
+        aws("efs").delete_file_system(FileSystemId=plain["FileSystemId"])
+        template.apply()
+        self.assertCountEqual([each["SubnetId"] for each in mount_targets()], subnets[2:4])
+        template.variables["host_subnets"] = subnets[2:]
+        self.assertEqual(template.plan(), {"aws_autoscaling_group.hosts": ["update"]})
 
     def test_a_failed_apply_costs_no_host(self) -> None:
         template = Template(release=RELEASE)
