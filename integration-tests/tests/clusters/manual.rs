@@ -123,6 +123,10 @@ const PAGES: &[(&str, Example)] = &[
         DoesNotRun("needs AWS: `make test-template` applies it to moto"),
     ),
     (
+        "docs/guides/uploads.md",
+        DoesNotRun("needs NFS or AWS: `make test-machines` mounts NFS, and `uploads` a stand-in"),
+    ),
+    (
         "docs/guides/aws-access.md",
         DoesNotRun("needs AWS: `aws::laptop` and `aws::deploy` use a fake"),
     ),
