@@ -61,6 +61,9 @@ pub struct PrimaryStatus {
     /// Whether clients are held until the leader has loaded the dump of a restored cluster.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub awaits_dump: bool,
+    /// The slots that have lost the role, and have not failed the check since. They may still serve old data.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub deposed_slots: Vec<u32>,
 }
 
 /// The wait for another member to take over from a primary that was told to stop.

@@ -75,6 +75,9 @@ pub(crate) const RESTARTS_BEFORE_REBOOT: u32 = 6;
 /// The schema in which a service says that it waits for the dump of a restored cluster.
 pub(crate) const AWAITED_DUMPS: u32 = 6;
 
+/// The schema in which a service remembers its former primaries.
+pub(crate) const DEPOSED_PRIMARIES: u32 = 6;
+
 /// Whether every manager applies the rules that came with this schema.
 pub(crate) fn is_in_force(state: &State, schema: u32) -> bool {
     let cluster = state.cluster();

@@ -126,8 +126,9 @@ const LATER: &[(u32, &Path)] = &[
     (5, &[500, 620]),
     // volumes.filled_at_ms. It has no feature: `apply` sets it only once schema 6 is in use.
     (6, &[500, 700]),
-    // services.primary.awaits_dump. It has no feature: the leader sets it only once schema 6 is in use.
+    // services.primary.awaits_dump and deposed_slots. They have no feature: the leader sets them only once schema 6 is in use.
     (6, &[4, 600, 700]),
+    (6, &[4, 600, 701]),
     // networks.spec.mtu
     (2, &[400, 4, 5]),
     // notifier

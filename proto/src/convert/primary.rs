@@ -12,7 +12,7 @@ mirrored!(PrimaryClaim {
     Unanswered
 });
 record!(PrimaryStatus {
-    version, slot, switchover, empty_volumes, awaits_restore, awaits_dump;
+    version, slot, switchover, empty_volumes, awaits_restore, awaits_dump, deposed_slots;
     task = task_id, since = since_ms, failover_at = failover_at_ms, vacant_since = vacant_since_ms,
     contested_since = contested_since_ms
 });

@@ -4098,6 +4098,8 @@ pub struct PrimaryStatus {
     pub awaits_restore: bool,
     #[prost(bool, tag = "700")]
     pub awaits_dump: bool,
+    #[prost(uint32, repeated, tag = "701")]
+    pub deposed_slots: ::prost::alloc::vec::Vec<u32>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Switchover {

@@ -11,7 +11,7 @@ pub(super) static MESSAGES: &[&[(u32, Rule)]] = &[
     &[], // GlobalJob
     &[(1, Shown), (2, Shown), (3, Shown), (4, Shown), (5, Shown), (6, Shown)], // Triggers
     &[(1, Hidden), (2, Shown), (3, Hidden)], // PrimaryCheck
-    &[(1, Shown), (2, Shown), (3, Shown), (4, Shown), (5, Shown), (6, Shown), (7, Shown), (8, Message(8)), (9, Shown), (10, Shown), (700, Shown)], // PrimaryStatus
+    &[(1, Shown), (2, Shown), (3, Shown), (4, Shown), (5, Shown), (6, Shown), (7, Shown), (8, Message(8)), (9, Shown), (10, Shown), (700, Shown), (701, Shown)], // PrimaryStatus
     &[(1, Shown), (2, Shown), (3, Shown)], // Switchover
     &[(1, Shown), (2, Shown), (3, Shown), (4, Shown), (5, Shown), (400, Shown)], // LbConfig
     &[(1, Shown), (2, Shown), (3, Shown), (4, Shown), (5, Shown), (6, Shown), (7, Shown), (8, Shown), (9, Shown)], // UpdateConfig

@@ -19,6 +19,7 @@
 //!
 //! - A table leads to at most one task of the service, and that task's last answer was a pass.
 //! - A task that alone passes on a ready node becomes the primary. If several pass, the primary does not change.
+//! - A former primary fails its check once before it wins against a successor that is only silent (`deposed.rs`).
 //! - A member that started with an empty volume gets no traffic before it has been a healthy standby.
 //! - An update or a drain stops a healthy member only while all others are healthy.
 //!
@@ -34,6 +35,7 @@
 //! | several pass, and none of them is the recorded primary | clients wait |
 //! | no member takes over from a stopped primary | its slot starts again after [`TAKEOVER_TIMEOUT`], also on a drained node |
 
+mod deposed;
 mod empty_volumes;
 mod hold;
 mod node_drain;
@@ -201,6 +203,7 @@ fn next_status(state: &State, service: &Service, now: Timestamp) -> PrimaryStatu
     if let [task] = eligible[..]
         && status.task.as_ref() != Some(&task.id)
         && has_fresh_reports(state, task, now)
+        && !deposed::must_wait(state, service, task)
     {
         let is_awaited = status
             .switchover
@@ -213,6 +216,7 @@ fn next_status(state: &State, service: &Service, now: Timestamp) -> PrimaryStatu
         }
         (status.task, status.slot, status.since) = (Some(task.id.clone()), task.slot, Some(now));
     }
+    status.deposed_slots = deposed::slots(state, service, status.slot);
     // Until a first task has started, other findings say why the service does not serve.
     let mut members = state.tasks_of(&service.id).filter(|task| task.is_member());
     let is_due = members

@@ -55,6 +55,19 @@ pub(crate) fn vacancy(
                 trust_advice(service, task)
             ),
         ),
+        [task] if status.deposed_slots.contains(&task.slot) => (
+            format!(
+                "{} passes the primary check, but it has lost that role to {name}.{}, and may lack later writes",
+                task.name(),
+                status.slot
+            ),
+            format!(
+                "bring {name}.{} back; only if you have checked that the data of {} is complete, demote that member, and \
+                 promote it again",
+                status.slot,
+                task.name()
+            ),
+        ),
         [_, _, ..] => (
             "several tasks pass the primary check".to_owned(),
             format!("{logs}; correct the check if standbys pass it"),

@@ -38,6 +38,7 @@ pub(super) fn status() -> BoxedStrategy<PrimaryStatus> {
                 since: times[0],
                 awaits_restore: slot % 2 == 0,
                 awaits_dump: slot % 3 == 0,
+                deposed_slots: Vec::from_iter(1..slot % 4),
                 failover_at: times[1],
                 vacant_since: times[2],
                 contested_since: times[3],

@@ -182,6 +182,57 @@ fn traffic_follows_the_task_that_alone_passes() {
     assert_eq!(cluster.notifications(), ["failover"]);
 }
 
+/// db.2 has taken over while the host of db.1 was lost. db.1 has returned, and still passes.
+fn with_stale_primary() -> Cluster {
+    let mut cluster = Cluster::new();
+    let host = cluster.host(1);
+    cluster.0.node_is(host, NodeState::Unknown);
+    cluster.claim(2, Passes);
+    cluster.0.node_is(host, NodeState::Ready);
+    cluster.run(5);
+    assert_eq!(cluster.traffic(), "db.2 Ready");
+    cluster
+}
+
+#[test]
+fn a_former_primary_does_not_win_against_a_late_check() {
+    let mut cluster = with_stale_primary();
+    cluster.claim(2, Unanswered);
+    cluster.run(10);
+    assert_eq!(cluster.traffic(), "db.2 Draining");
+    let vacancy = vacancy_in(&cluster.0.state, cluster.service(), cluster.0.now).unwrap();
+    assert_eq!(
+        vacancy.cause,
+        "db.1 passes the primary check, but it has lost that role to db.2, and may lack later writes"
+    );
+    cluster.claim(2, Passes);
+    assert_eq!(cluster.traffic(), "db.2 Ready");
+}
+
+#[test]
+fn a_former_primary_does_not_win_against_a_silent_node() {
+    for (node, expected) in [(NodeState::Unknown, "db.2 Ready"), (NodeState::Down, "")] {
+        let mut cluster = with_stale_primary();
+        cluster.0.node_is(cluster.host(2), node);
+        cluster.run(10);
+        assert_eq!(cluster.traffic(), expected, "{node:?}");
+    }
+}
+
+#[test]
+fn a_former_primary_wins_after_either_has_failed_its_check() {
+    let mut cluster = with_stale_primary();
+    cluster.claim(2, Fails);
+    assert_eq!(cluster.traffic(), "db.1 Ready");
+
+    let mut cluster = with_stale_primary();
+    cluster.claim(2, Unanswered);
+    cluster.claim(1, Fails);
+    cluster.claim(1, Passes);
+    assert_eq!(cluster.traffic(), "db.1 Ready");
+    assert_eq!(cluster.service().primary.deposed_slots, [2]);
+}
+
 #[test]
 fn the_pass_of_a_silent_node_yields_to_any_other() {
     let mut cluster = Cluster::new();

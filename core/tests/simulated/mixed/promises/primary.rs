@@ -57,9 +57,24 @@ impl Watch for TrafficFollows {
                 .filter(|task| !service.primary.is_copying(task))
             && sight.is_long_after(self.passing.1)
             && !service.removing
+            && !service.primary.deposed_slots.contains(&task.slot)
             && reached.iter().all(|other| other.id != *id)
         {
             note("a task that alone passes gets the traffic", task);
+        }
+        if let Some(old) = database(sight.before)
+            && old.primary.deposed_slots.contains(&service.primary.slot)
+            && let Some(silent) = old.primary.task.as_ref().and_then(|id| state.task(id))
+            && silent.is_member()
+            && silent
+                .primary_claim()
+                .is_some_and(|claim| claim != PrimaryClaim::Fails)
+            && !service.primary.is_copying(silent)
+        {
+            note(
+                "a silent primary loses no traffic to its predecessor",
+                silent,
+            );
         }
         let former = database(sight.before).and_then(|old| primary::confirmed(sight.before, old));
         if let Some(former) = former.filter(|task| passing.contains(&task.id))
