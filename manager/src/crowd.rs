@@ -71,6 +71,7 @@ pub(crate) fn crowd(count: u32) -> State {
         interruption: None,
         may_start_alone: None,
         primary_check: None,
+        dependencies: None,
         volume_identities: Default::default(),
         networks: Vec::new(),
         draining: None,

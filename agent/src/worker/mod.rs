@@ -319,7 +319,8 @@ impl Worker {
             .filter(|entry| entry.step.is_none())
             .flat_map(|entry| {
                 let again = entry.again_at().filter(|_| self.alone_since.is_some());
-                [entry.retry_at, again]
+                let spared = entry.spared_until().map(|end| moment + end.since(now()));
+                [entry.retry_at, again, spared]
             })
             .flatten()
             .chain(self.alone_since.map(|since| since + ALONE))

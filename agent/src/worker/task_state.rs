@@ -23,6 +23,7 @@ use swarmlet_core::local_start::SuccessorEvidence;
 use swarmlet_core::model::{
     ContainerSpec, RestartHistory, Task, TaskId, TaskPort, TaskState, TaskStatus, Timestamp, cut,
 };
+use swarmlet_core::reprieve::Reprieve;
 use tokio::time::Instant;
 
 use self::follow::Checked;
@@ -92,6 +93,8 @@ pub(super) struct Entry {
     checked: Option<Checked>,
     /// The error of a task that has failed its health check, and ends once its container has stopped.
     pub(super) ends_with: Option<String>,
+    /// Whether it continues although it is unhealthy.
+    reprieve: Reprieve,
     /// Determines the pause before the next restart in place.
     history: RestartHistory,
     /// How long it had run when it ended.
@@ -125,6 +128,7 @@ impl Entry {
             is_held: false,
             checked: None,
             ends_with: None,
+            reprieve: Reprieve::Unused,
             history: task.restart,
             ran_for: Duration::ZERO,
             again: Again::Open,
@@ -166,6 +170,7 @@ impl Entry {
             is_held: false,
             checked: None,
             ends_with: None,
+            reprieve: Reprieve::Unused,
             history: RestartHistory::default(),
             ran_for: Duration::ZERO,
             again: Again::Never,
@@ -340,6 +345,7 @@ impl Entry {
 
     /// Ends a task that must end and has no running container.
     pub(super) fn settle(&mut self, now: Timestamp) {
+        self.review_reprieve(now);
         let running = self.container.as_ref().is_some_and(Container::is_running);
         let waits = self.look || self.step.is_some();
         if self.is_leaving() && !running && !waits && !self.status.state.is_terminal() {

@@ -126,6 +126,7 @@ pub(crate) fn task(service: &Service, number: u128, slot: u32, state: TaskState)
         interruption: None,
         may_start_alone: None,
         primary_check: None,
+        dependencies: None,
         volume_identities: BTreeMap::new(),
         spec: service.spec.task.clone(),
         ports: service.spec.ports.clone(),

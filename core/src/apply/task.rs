@@ -113,6 +113,7 @@ fn made(service: &Service, new: &NewTask, change: Change) -> Task {
         interruption: None,
         may_start_alone: None,
         primary_check: None,
+        dependencies: None,
         moving: false,
         draining: None,
     }

@@ -178,7 +178,8 @@ pub use stored_image::{
 };
 pub use swarmlet_primitives::{Cidr, InvalidCidr, is_public};
 pub use task::{
-    ContainerStatus, Draining, RestartHistory, SidecarStatus, Task, TaskPort, TaskState, TaskStatus,
+    ContainerStatus, DependencyState, Draining, RestartHistory, SidecarStatus, Task, TaskPort,
+    TaskState, TaskStatus,
 };
 pub use template::{InvalidTemplate, Part, Placeholder, template};
 pub use text::{cut, printable, printable_lines};

@@ -87,11 +87,24 @@ pub struct Task {
     /// The present primary check of its service. It is set only in assignments.
     #[serde(skip)]
     pub primary_check: Option<Box<PrimaryCheck>>,
+    /// Whether the services in its `depends_on` can explain a failed health check. It is set only in assignments: see
+    /// [`reprieve`](crate::reprieve).
+    #[serde(skip)]
+    pub dependencies: Option<DependencyState>,
     /// Whether an equal task on another node will replace it. It continues until the replacement runs.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub moving: bool,
     /// Set when the balancers must give it no new connections, because it is about to stop.
     pub draining: Option<Draining>,
+}
+
+/// What the node of a task knows about the services that the task depends on.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum DependencyState {
+    /// One has a primary, whose loss the task may notice before the managers do.
+    MayFailOver,
+    /// One has no primary, or is stopped or held for an operation on its data.
+    Unavailable,
 }
 
 impl Task {

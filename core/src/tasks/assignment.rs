@@ -7,9 +7,9 @@
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 
-use crate::local_start;
-use crate::model::{Condition, HealthCheck, HealthTest, PrimaryCheck, Task};
+use crate::model::{Condition, DependencyState, HealthCheck, HealthTest, PrimaryCheck, Task};
 use crate::state::State;
+use crate::{local_start, reprieve};
 
 /// The tasks, in which containers that are meant to end have only a health check that their service sets. Each one
 /// also says whether it [may start alone](Task::may_start_alone).
@@ -41,6 +41,9 @@ pub fn for_node<'a>(
         if let Some(check) = primary_check(state, task) {
             sent.to_mut().primary_check = Some(Box::new(check.clone()));
         }
+        if let Some(known) = dependencies(state, task) {
+            sent.to_mut().dependencies = Some(known);
+        }
         for (index, container) in task.spec.containers.iter().enumerate() {
             let sidecar = container.sidecar.as_ref();
             let name = sidecar.map_or(task.service_name.as_str(), |it| &it.name);
@@ -62,6 +65,13 @@ pub fn for_node<'a>(
 pub fn primary_check<'a>(state: &'a State, task: &Task) -> Option<&'a PrimaryCheck> {
     let spec = &state.service(&task.service)?.spec;
     spec.has_primary().then_some(&spec.primary)
+}
+
+/// The [`Task::dependencies`] that its node gets.
+#[must_use]
+pub fn dependencies(state: &State, task: &Task) -> Option<DependencyState> {
+    let service = state.service(&task.service).filter(|_| task.is_member())?;
+    reprieve::dependency_state(state, service)
 }
 
 #[cfg(test)]

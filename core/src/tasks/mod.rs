@@ -10,6 +10,7 @@ pub mod orchestrator;
 pub mod rebalance;
 pub mod removal;
 pub(crate) mod removal_order;
+pub mod reprieve;
 pub mod rerun;
 pub mod restart_policy;
 pub mod scheduler;

@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use swarmlet_core::model::{
-    ContainerSpec, Delivered, Draining, FileId, NodeId, PrimaryCheck, RestartHistory, ServiceId,
-    Task, TaskId, TaskState, Version,
+    ContainerSpec, Delivered, DependencyState, Draining, FileId, NodeId, PrimaryCheck,
+    RestartHistory, Service, ServiceId, Task, TaskId, TaskState, Version,
 };
 use swarmlet_core::state::State;
-use swarmlet_core::{assignment, local_start};
+use swarmlet_core::{assignment, local_start, reprieve};
 use swarmlet_proto::convert::pack_tasks;
 use swarmlet_proto::v1;
 
@@ -18,8 +18,7 @@ const MAX_CHANGES: usize = 100;
 #[derive(Debug, Default)]
 pub(crate) struct Sent {
     tasks: BTreeMap<TaskId, Key>,
-    /// The versions of their services.
-    services: BTreeMap<ServiceId, Version>,
+    services: BTreeMap<ServiceId, ServiceKey>,
     /// The secrets and configs that the node has.
     files: BTreeSet<FileId>,
 }
@@ -34,6 +33,23 @@ struct Key {
     volume_identities: BTreeMap<String, String>,
     may_start_alone: Option<bool>,
     primary_check: Option<PrimaryCheck>,
+    dependencies: Option<DependencyState>,
+}
+
+/// What assignments take from the service of a task.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct ServiceKey {
+    version: Version,
+    dependencies: Option<DependencyState>,
+}
+
+impl ServiceKey {
+    fn of(state: &State, service: &Service) -> Self {
+        Self {
+            version: service.version,
+            dependencies: reprieve::dependency_state(state, service),
+        }
+    }
 }
 
 impl Key {
@@ -45,6 +61,7 @@ impl Key {
             volume_identities: task.volume_identities.clone(),
             may_start_alone: local_start::may_start_alone(state, task),
             primary_check: assignment::primary_check(state, task).cloned(),
+            dependencies: assignment::dependencies(state, task),
         }
     }
 }
@@ -55,7 +72,7 @@ impl Sent {
         self.tasks = assigned(state, node)
             .map(|task| (task.id.clone(), Key::of(state, task)))
             .collect();
-        self.services = service_versions(state, node);
+        self.services = service_keys(state, node);
         self.files = needed(state, node);
         let (update, specs) = packed(state, assigned(state, node));
         v1::Assignments {
@@ -74,7 +91,7 @@ impl Sent {
         services.any(|(id, sent)| {
             state
                 .service(id)
-                .is_some_and(|service| service.version != *sent)
+                .is_some_and(|service| ServiceKey::of(state, service) != *sent)
         })
     }
 
@@ -92,7 +109,7 @@ impl Sent {
         let gone = self.tasks.keys().filter(|id| !now.contains_key(*id));
         changes.extend(gone.map(|id| Change::Remove(id.to_string())));
         self.tasks = now;
-        self.services = service_versions(state, node);
+        self.services = service_keys(state, node);
 
         let needed = needed(state, node);
         let mut messages = Vec::new();
@@ -153,10 +170,10 @@ fn assigned<'a>(state: &'a State, node: &NodeId) -> impl Iterator<Item = &'a Tas
         .filter(|task| task.desired != TaskState::New)
 }
 
-fn service_versions(state: &State, node: &NodeId) -> BTreeMap<ServiceId, Version> {
+fn service_keys(state: &State, node: &NodeId) -> BTreeMap<ServiceId, ServiceKey> {
     let services = assigned(state, node).filter_map(|task| state.service(&task.service));
     services
-        .map(|service| (service.id.clone(), service.version))
+        .map(|service| (service.id.clone(), ServiceKey::of(state, service)))
         .collect()
 }
 

@@ -1,8 +1,9 @@
 //! Converts tasks.
 
 use swarmlet_core::model::{
-    ContainerStatus, Draining, NodeId, Probed, RestartHistory, ServiceId, Shared, SidecarStatus,
-    Task, TaskId, TaskPort, TaskSpec, TaskState, TaskStatus, Timestamp, Version, VolumeFiles,
+    ContainerStatus, DependencyState, Draining, NodeId, Probed, RestartHistory, ServiceId, Shared,
+    SidecarStatus, Task, TaskId, TaskPort, TaskSpec, TaskState, TaskStatus, Timestamp, Version,
+    VolumeFiles,
 };
 
 use super::field::{
@@ -11,6 +12,10 @@ use super::field::{
 use super::{Malformed, placement};
 use crate::v1;
 
+mirrored!(DependencyState {
+    MayFailOver,
+    Unavailable
+});
 mirrored!(TaskState {
     New,
     Pending,
@@ -65,6 +70,7 @@ pub fn without_spec(task: &Task) -> v1::Task {
         interruption: task.interruption.clone(),
         may_start_alone: task.may_start_alone,
         primary_check: task.primary_check.as_deref().map(Into::into),
+        dependencies: task.dependencies.encode(),
         home_node_id: task.home.as_ref().map(ToString::to_string),
         networks: task.networks.encode(),
     }
@@ -106,6 +112,7 @@ pub fn with_spec(message: v1::Task, spec: Shared<TaskSpec>) -> Result<Task, Malf
         interruption: message.interruption,
         may_start_alone: message.may_start_alone,
         primary_check: optional("primary_check", message.primary_check)?.map(Box::new),
+        dependencies: Field::decode("dependencies", message.dependencies)?,
         networks: Field::decode("networks", message.networks)?,
     })
 }

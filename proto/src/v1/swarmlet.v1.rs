@@ -3537,6 +3537,9 @@ pub struct Task {
     /// Only in assignments.
     #[prost(message, optional, tag = "600")]
     pub primary_check: ::core::option::Option<PrimaryCheck>,
+    /// Only in assignments.
+    #[prost(enumeration = "DependencyState", optional, tag = "700")]
+    pub dependencies: ::core::option::Option<i32>,
     #[prost(message, repeated, tag = "400")]
     pub networks: ::prost::alloc::vec::Vec<TaskNetwork>,
 }
@@ -4906,6 +4909,35 @@ impl MountKind {
             "MOUNT_KIND_BIND" => Some(Self::Bind),
             "MOUNT_KIND_VOLUME" => Some(Self::Volume),
             "MOUNT_KIND_TMPFS" => Some(Self::Tmpfs),
+            _ => None,
+        }
+    }
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum DependencyState {
+    Unspecified = 0,
+    MayFailOver = 1,
+    Unavailable = 2,
+}
+impl DependencyState {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "DEPENDENCY_STATE_UNSPECIFIED",
+            Self::MayFailOver => "DEPENDENCY_STATE_MAY_FAIL_OVER",
+            Self::Unavailable => "DEPENDENCY_STATE_UNAVAILABLE",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "DEPENDENCY_STATE_UNSPECIFIED" => Some(Self::Unspecified),
+            "DEPENDENCY_STATE_MAY_FAIL_OVER" => Some(Self::MayFailOver),
+            "DEPENDENCY_STATE_UNAVAILABLE" => Some(Self::Unavailable),
             _ => None,
         }
     }

@@ -11,6 +11,7 @@ use swarmlet_core::model::{
     Check, ContainerStatus, HealthCheck, PortSpec, Protocol, ProxyProtocol, TaskState, TaskStatus,
     Timestamp, UnhealthyAction,
 };
+use swarmlet_core::reprieve::Reprieve;
 
 use super::Entry;
 use crate::bound::reachable;
@@ -58,6 +59,28 @@ impl Entry {
             health: report.health,
             reason: report.reason,
         });
+        self.follow_again(now);
+    }
+
+    /// Judges a spared task again, because its dependencies or the time may have changed.
+    pub(super) fn review_reprieve(&mut self, now: Timestamp) {
+        let Some(task) = &self.task else { return };
+        self.reprieve = self.reprieve.after_assignment(task, now);
+        if matches!(self.reprieve, Reprieve::Until(end) if end <= now) {
+            self.follow_again(now);
+            self.reprieve = Reprieve::Unused;
+        }
+    }
+
+    /// When a spared task fails, unless it recovers.
+    pub(in crate::worker) fn spared_until(&self) -> Option<Timestamp> {
+        match self.reprieve {
+            Reprieve::Until(end) => Some(end),
+            Reprieve::Unused | Reprieve::Open => None,
+        }
+    }
+
+    fn follow_again(&mut self, now: Timestamp) {
         if let Some(container) = self.container.take() {
             if !self.is_leaving() && !self.is_former(&container) {
                 self.follow(&container, now);
@@ -124,6 +147,7 @@ impl Entry {
                     0 => "started".to_owned(),
                     attempt => format!("restarted in place ({attempt})"),
                 };
+                self.reprieve = Reprieve::Unused;
                 self.eject(false);
                 self.advance(TaskState::Running, &message, None, now);
             }
@@ -142,10 +166,18 @@ impl Entry {
             _ => error,
         };
         let ran = self.status.state == TaskState::Running;
-        if ran && self.unhealthy_action() == UnhealthyAction::Eject {
+        let is_kept = ran && self.unhealthy_action() == UnhealthyAction::Eject;
+        self.reprieve = match &self.task {
+            Some(task) if ran && !is_kept => self.reprieve.after_failure(task, now),
+            Some(task) if !ran => self.reprieve.after_assignment(task, now),
+            _ => Reprieve::Unused,
+        };
+        if is_kept || (ran && self.reprieve.spares(now)) {
             self.eject(true);
             let message = "running, but receives no connections";
             self.advance(TaskState::Running, message, Some(error), now);
+        } else if self.reprieve.spares(now) {
+            self.advance(TaskState::Starting, "starting", Some(error), now);
         } else if self.writes_shared_data() {
             // The managers may start the next task on another node as soon as this one has failed.
             self.eject(true);

@@ -1,5 +1,5 @@
 use swarmlet_core::model::{
-    PortMode, PortSpec, Probe, ProxyProtocol, Reach, Task, TaskId, TaskPort,
+    DependencyState, PortMode, PortSpec, Probe, ProxyProtocol, Reach, Task, TaskId, TaskPort,
 };
 
 use super::*;
@@ -330,4 +330,104 @@ fn a_second_start_outlasts_the_agent_and_the_task() {
         (entry.status.state, entry.status.restarts()),
         (TaskState::Complete, 1)
     );
+}
+
+/// Plays events at the given seconds, and returns the task's state and whether it serves after each one. An event is a
+/// result of the check, news of the dependencies, or only the time.
+fn play(events: &[(u64, &str)]) -> Vec<(TaskState, bool)> {
+    let mut entry = running(UnhealthyAction::Restart, Health::Unchecked);
+    let step = |&(seconds, event): &(u64, &str)| {
+        let now = NOW.after(std::time::Duration::from_secs(seconds));
+        let assign = |entry: &mut Entry, dependencies| {
+            entry.update(Task {
+                dependencies,
+                ..checked(UnhealthyAction::Restart)
+            });
+        };
+        let report = |entry: &mut Entry, health| {
+            let (task, container, reason) = (entry.id.clone(), "c1".to_owned(), None);
+            entry.report(
+                Report {
+                    task,
+                    container,
+                    health,
+                    reason,
+                },
+                now,
+            );
+        };
+        match event {
+            "passes" => report(&mut entry, check::Health::Healthy),
+            "fails" => report(&mut entry, check::Health::Unhealthy),
+            "primary" => assign(&mut entry, Some(DependencyState::MayFailOver)),
+            "outage" => assign(&mut entry, Some(DependencyState::Unavailable)),
+            "restored" => assign(&mut entry, None),
+            _ => {}
+        }
+        entry.settle(now);
+        (entry.status.state, entry.serving().is_some())
+    };
+    events.iter().map(step).collect()
+}
+
+const SERVES: (TaskState, bool) = (TaskState::Running, true);
+const SPARED: (TaskState, bool) = (TaskState::Running, false);
+const FAILED: (TaskState, bool) = (TaskState::Failed, false);
+
+#[test]
+fn a_task_outlasts_a_failover_that_it_notices_before_the_managers() {
+    let events = [
+        (0, "primary"),
+        (0, "passes"),
+        (10, "fails"),
+        (30, "outage"),
+        (900, "time"),
+        (900, "primary"),
+        (930, "time"),
+        (931, "passes"),
+        (2000, "time"),
+    ];
+    let expected = [
+        SERVES, SPARED, SPARED, SPARED, SPARED, SPARED, SERVES, SERVES,
+    ];
+    assert_eq!(play(&events)[1..], expected);
+}
+
+#[test]
+fn a_task_fails_if_its_dependencies_do_not_explain_it() {
+    let without_outage = [
+        (0, "primary"),
+        (0, "passes"),
+        (10, "fails"),
+        (43, "time"),
+        (44, "time"),
+    ];
+    assert_eq!(play(&without_outage)[2..], [SPARED, SPARED, FAILED]);
+    let after_restore = [
+        (0, "passes"),
+        (0, "outage"),
+        (10, "fails"),
+        (100, "restored"),
+        (133, "time"),
+        (134, "time"),
+    ];
+    assert_eq!(play(&after_restore)[2..], [SPARED, SPARED, SPARED, FAILED]);
+    let much_later = [
+        (0, "passes"),
+        (0, "outage"),
+        (1, "restored"),
+        (99, "time"),
+        (100, "fails"),
+    ];
+    assert_eq!(play(&much_later)[3..], [SERVES, FAILED]);
+}
+
+#[test]
+fn a_new_task_waits_only_during_an_outage() {
+    let starting = (TaskState::Starting, false);
+    assert_eq!(
+        play(&[(0, "outage"), (60, "fails"), (900, "passes")])[1..],
+        [starting, SERVES]
+    );
+    assert_eq!(play(&[(0, "primary"), (60, "fails")])[1], FAILED);
 }

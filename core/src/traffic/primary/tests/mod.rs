@@ -234,6 +234,33 @@ fn a_former_primary_wins_after_either_has_failed_its_check() {
 }
 
 #[test]
+fn dependents_learn_that_there_is_no_primary() {
+    use crate::model::DependencyState::{MayFailOver, Unavailable};
+    let mut cluster = Cluster::new();
+    let mut web = spec("web", 1);
+    web.depends_on.push(Dependency {
+        service: "db".to_owned(),
+        condition: Condition::Started,
+    });
+    cluster.0.create(2, web);
+    cluster.run(2);
+    let told = |cluster: &Cluster| {
+        let (state, web) = (&cluster.0.state, service_id(2));
+        crate::assignment::for_node(state, state.tasks_of(&web))[0].dependencies
+    };
+    for (claim, expected) in [
+        (Unanswered, Unavailable),
+        (Fails, Unavailable),
+        (Passes, MayFailOver),
+    ] {
+        cluster.claim(1, claim);
+        assert_eq!(told(&cluster), Some(expected), "{claim:?}");
+    }
+    cluster.0.node_is(cluster.host(1), NodeState::Unknown);
+    assert_eq!(told(&cluster), Some(Unavailable));
+}
+
+#[test]
 fn the_pass_of_a_silent_node_yields_to_any_other() {
     let mut cluster = Cluster::new();
     cluster.0.node_is(cluster.host(1), NodeState::Unknown);
