@@ -48,6 +48,9 @@ const PROGRAMS: [&str; 10] = [
     "sed",
 ];
 
+/// Where `install-prerequisites` puts what is not a package of this machine.
+const PREREQUISITES: &str = "/var/cache/swarmlet-tests";
+
 /// An image for containers of tests.
 #[derive(Clone, Debug)]
 pub struct Image {
@@ -64,6 +67,8 @@ enum Content {
     Binary(PathBuf),
     /// Files of this machine, at the same paths.
     Files(BTreeSet<PathBuf>),
+    /// A tar archive of the whole root file system.
+    Archive(PathBuf),
 }
 
 impl Image {
@@ -130,29 +135,25 @@ impl Image {
         )
     }
 
-    /// `patroni`: the packages of `docs/examples/postgres-ha`, and a shell.
+    /// `debian-13`: a minimal Debian of this release with the packages of the example `postgres-ha`, and with BusyBox. Hosts
+    /// reach no mirror, so its `apt-get` does nothing.
     ///
     /// # Errors
     ///
-    /// If one of the packages is not installed.
-    pub fn patroni() -> Result<Self> {
-        let system = [
-            "base-files",
-            "busybox-static",
-            "coreutils",
-            "dash",
-            "grep",
-            "libc-bin",
-            "sed",
-        ];
-        let example = [
-            "etcd-client",
-            "etcd-server",
-            "patroni",
-            "postgresql",
-            "python3-etcd",
-        ];
-        Self::of_packages("patroni", &[&system[..], &example].concat())
+    /// If it has not been packed.
+    pub fn debian_with_patroni(release: u8) -> Result<Self> {
+        let home = Path::new(PREREQUISITES).join(format!("debian-{release}"));
+        ensure!(
+            home.join("packed").exists(),
+            "{} is missing: run integration-tests/install-prerequisites long",
+            home.display()
+        );
+        Ok(Self {
+            name: format!("debian-{release}"),
+            instructions: Vec::new(),
+            content: Content::Archive(home.join("root.tar")),
+            entrypoint: Vec::new(),
+        })
     }
 
     /// `node`: [`servers`](Self::servers) with Node.js.
@@ -236,10 +237,14 @@ impl Image {
         self.pack(Vec::new())
     }
 
-    fn pack<W: Write>(&self, into: W) -> Result<W> {
+    fn pack<W: Write>(&self, mut into: W) -> Result<W> {
         match &self.content {
             Content::Binary(binary) => self.pack_binary(binary, into),
             Content::Files(files) => packages::pack(files, into),
+            Content::Archive(path) => File::open(path)
+                .and_then(|mut archive| std::io::copy(&mut archive, &mut into))
+                .map(|_| into)
+                .map_err(Into::into),
         }
         .with_context(|| format!("cannot pack the image {}", self.name))
     }

@@ -4,10 +4,12 @@ mod backups;
 mod clients;
 pub(crate) mod database;
 mod failover;
+mod full_disk;
 mod moving_in;
 mod reboot;
 mod repair;
 mod soak;
+mod upgrade;
 
 const GUIDE: &str = include_str!("../../../docs/guides/postgres-ha.md");
 

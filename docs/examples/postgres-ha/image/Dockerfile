@@ -1,4 +1,4 @@
-FROM debian:12-slim
+FROM debian:13-slim
 # A fixed ID keeps the volumes readable if you add packages that create users.
 RUN id postgres || useradd --system --uid 999 --user-group --home-dir /var/lib/postgresql postgres
 RUN apt-get update \

@@ -1,4 +1,4 @@
-"""Runs Patroni, reports the member's health, and replaces data that cannot catch up with the primary."""
+"""Runs Patroni, reports the member's health, leaves a full disk, and replaces data that cannot catch up."""
 
 import fcntl
 import json
@@ -12,7 +12,8 @@ from contextlib import suppress
 from pathlib import Path
 
 import yaml  # type: ignore[import-untyped]
-from members import MEMBERS, NAME, OTHERS, PORT, etcdctl, get, may_create_cluster, serve
+from members import MEMBERS, NAME, OTHERS, PORT, etcdctl, get, may_create_cluster, refuse_other_version, serve
+from patroni.postgresql.config import ConfigHandler  # type: ignore[import-not-found]
 
 CONFIGURATION = Path(os.environ["PATRONICTL_CONFIG_FILE"])
 ADMIN_PASSWORD = os.environ["PATRONI_SUPERUSER_PASSWORD"]
@@ -23,6 +24,8 @@ HEALTHY = Path("/run/postgresql/healthy")
 PATRONI_PORT = 8008
 # Much longer than a standby needs to follow a new primary.
 STUCK_AFTER_SECONDS = 60
+# A primary hands over below two WAL segments. Its successor needs much more, so that the role does not go back and forth.
+FULL_BELOW_BYTES, SPACE_FROM_BYTES = 32 << 20, 256 << 20
 
 
 def is_empty() -> bool:
@@ -36,6 +39,37 @@ def accepts_writes(status: int, details: dict[str, object]) -> bool:
 def is_primary() -> bool | None:
     status, details = get("127.0.0.1", PATRONI_PORT, "/primary")
     return accepts_writes(status, details) if status else None
+
+
+def has_space() -> bool:
+    return shutil.disk_usage(DATA.parent).free >= SPACE_FROM_BYTES
+
+
+def check_settings() -> None:
+    """Patroni takes some settings only from etcd, and would silently ignore them here."""
+    parameters = yaml.safe_load(CONFIGURATION.read_text())["postgresql"]["parameters"]
+    for name in sorted(parameters.keys() & ConfigHandler.CMDLINE_OPTIONS.keys()):
+        sys.exit(
+            f"Patroni ignores {name} in patroni.yaml: move it to `initial_settings`; for an existing database, also run "
+            f"`swarmlet exec db patronictl edit-config --force --pg {name}={parameters[name]}`"
+        )
+
+
+def check_version() -> None:
+    own = subprocess.check_output(["postgres", "--version"], text=True).split()[2].split(".")[0]
+    for directory in DATA, PREVIOUS:
+        with suppress(FileNotFoundError):
+            refuse_other_version(f"PostgreSQL {(directory / 'PG_VERSION').read_text().strip()}", f"PostgreSQL {own}")
+
+
+def leave_full_disk(candidates: set[str]) -> None:
+    """Only a synchronous standby has every commit."""
+    if shutil.disk_usage(DATA.parent).free < FULL_BELOW_BYTES:
+        for candidate in candidates:
+            if get(candidate, PORT, "/space")[0] == 200:
+                print(f"the disk is full: handing over to {candidate}")
+                command = ["patronictl", "switchover", "--force", "--leader", NAME, "--candidate", candidate]
+                subprocess.run(["timeout", "60", *command], stdout=subprocess.DEVNULL)
 
 
 def create_database() -> None:
@@ -125,25 +159,30 @@ def watch_until_stuck(patroni: subprocess.Popen[bytes]) -> None:
         is_running = answers[NAME][1].get("state") == "running"
 
         if is_running and synchronous & streaming and NAME in (primary, *streaming):
-            HEALTHY.touch()
+            with suppress(OSError):
+                HEALTHY.touch()
             shutil.rmtree(PREVIOUS, ignore_errors=True)
         else:
             HEALTHY.unlink(missing_ok=True)
 
+        if primary == NAME and not details.get("pause"):
+            leave_full_disk(synchronous & streaming)
         if not primary or details.get("pause") or NAME in (primary, *synchronous, *streaming):
             progress = Progress()
-        elif progress.is_stuck(primary) and DATA.exists() and can_copy(primary):
+        elif progress.is_stuck(primary) and DATA.exists() and has_space() and can_copy(primary):
             return
     sys.exit(f"Patroni has exited with {patroni.returncode}")
 
 
 def main() -> None:
     signal.signal(signal.SIGTERM, lambda *_: sys.exit())
+    check_settings()
+    check_version()
     # With this lock, no other container runs a server here, so the files below are left over from a crash.
     fcntl.flock(os.open(DATA.parent, os.O_RDONLY), fcntl.LOCK_EX)
     for path in DATA / "postmaster.pid", HEALTHY, HEALTHY.with_name(".s.PGSQL.5432.lock"):
         path.unlink(missing_ok=True)
-    serve({"/empty": is_empty, "/primary": is_primary})
+    serve({"/empty": is_empty, "/primary": is_primary, "/space": has_space})
     if is_empty():
         wait_for_database()
     while True:

@@ -3,6 +3,7 @@
 import json
 import socket
 import subprocess
+import sys
 import threading
 from collections.abc import Callable
 from contextlib import suppress
@@ -50,6 +51,15 @@ def serve(checks: dict[str, Callable[[], bool | None]]) -> None:
 def may_create_cluster() -> bool:
     """Only the first member may, and only if both others report that they are empty. A silent one may have data."""
     return NAME == MEMBERS[0] and all(get(other, PORT, "/empty")[0] == 200 for other in OTHERS)
+
+
+def refuse_other_version(stored: str, own: str) -> None:
+    """Exits before a file changes. The deployment then fails, and can be rolled back."""
+    if stored != own:
+        sys.exit(
+            f"this volume is for {stored}, but the image has {own}: keep the earlier image, or move the database into "
+            "new volumes as docs/guides/postgres-ha.md#upgrade-postgresql says"
+        )
 
 
 def etcdctl(host: str, *arguments: str) -> str | None:

@@ -49,6 +49,8 @@ initial_settings:
   # No limit in practice: a synchronous standby has every commit, even if it lags behind a large transaction.
   maximum_lag_on_failover: 1000000000000
   max_timelines_history: 20
+  # The slot of a lost member would keep WAL for half an hour.
+  member_slots_ttl: 0
   postgresql:
     use_pg_rewind: true
     parameters:

@@ -1,28 +1,31 @@
 """Starts a member of etcd. With an empty volume, it first replaces its predecessor in the running cluster."""
 
-import json
 import os
 import shutil
+import subprocess
 import time
 from pathlib import Path
 from urllib.parse import urlsplit
 
-from members import MEMBERS, NAME, OTHERS, etcdctl, get, may_create_cluster, serve
+from members import MEMBERS, NAME, OTHERS, etcdctl, get, may_create_cluster, refuse_other_version, serve
 
 DATA = Path("/data/etcd")
+# etcd cannot go back once all members have run a later version. The images with etcd 3.4 did not write this file.
+VERSION = DATA.with_name("etcd-version")
 URL = f"http://{NAME}:2380"
 
 
 def join(peer: str) -> list[str]:
     """Takes the next step, so that an interrupted join continues. Returns etcd's flags once it can start."""
-    listed = get(peer, 2379, "/version")[0] == 200 and etcdctl(peer, "member", "list", "--write-out", "json")
-    if not listed:
+    # `etcdctl member list` needs a quorum, which the second member is about to complete.
+    status, listed = get(peer, 2380, "/members")
+    if status != 200:
         return []
-    members = {urlsplit(member["peerURLs"][0]).hostname: member for member in json.loads(listed)["members"]}
+    members = {urlsplit(member["peerURLs"][0]).hostname: member for member in listed}
     started = {name for name, member in members.items() if member.get("clientURLs")}
     if NAME in started:
         # A member that has forgotten its votes must not return under its old ID.
-        etcdctl(peer, "member", "remove", f"{members[NAME]['ID']:x}")
+        etcdctl(peer, "member", "remove", f"{members[NAME]['id']:x}")
     elif NAME in members:
         cluster = ",".join(f"{name}=http://{name}:2380" for name in members)
         return ["--initial-cluster-state=existing", f"--initial-cluster={cluster}"]
@@ -53,16 +56,16 @@ command = [
     f"--advertise-client-urls=http://{NAME}:2379",
     # For /v2/stats/leader.
     "--enable-v2",
-    # A member that was cut off causes no election when it returns.
-    "--pre-vote",
     # Patroni writes every second. These two limit the history on disk and in memory.
     "--auto-compaction-retention=10m",
     "--snapshot-count=10000",
-    "--logger=zap",
     "--log-level=error",
 ]
-if not (DATA / "member/wal").exists():
+own = "etcd " + ".".join(subprocess.check_output(["etcd", "--version"], text=True).split()[2].split(".")[:2])
+if (DATA / "member/wal").exists():
+    refuse_other_version(VERSION.read_text() if VERSION.exists() else "etcd 3.4", own)
+else:
+    VERSION.write_text(own)
+    subprocess.run(["sync", VERSION, VERSION.parent], check=True)
     command += first_start()
-if os.uname().machine == "aarch64":
-    os.environ["ETCD_UNSUPPORTED_ARCH"] = "arm64"
 os.execvp("etcd", command)

@@ -7,7 +7,10 @@ use swarmlet_integration_tests::Image;
 
 use super::reader::Reader;
 use super::{ROOT, example};
-use crate::{cluster::Cluster, postgres_ha::database::build_base_image};
+use crate::{
+    cluster::Cluster,
+    postgres_ha::database::{DEBIAN, tag_base_image},
+};
 
 const TUTORIAL: &str = include_str!("../../../../docs/tutorial.md");
 const EXAMPLES: &str = include_str!("../../../../docs/examples/README.md");
@@ -56,8 +59,8 @@ fn the_tutorial_works() -> Result<()> {
 #[test]
 fn the_example_stacks_work() -> Result<()> {
     let cluster = hosts_with_images()?;
-    cluster.hosts[0].import(&Image::patroni()?)?;
-    build_base_image(&cluster.hosts[0])?;
+    cluster.hosts[0].import(&Image::debian_with_patroni(DEBIAN)?)?;
+    tag_base_image(&cluster.hosts[0], DEBIAN)?;
     let mut reader = Reader::new(&cluster)?;
     reader.follow(&example::steps(&format!("\n{UP}")))?;
     let mut deployed = Vec::new();

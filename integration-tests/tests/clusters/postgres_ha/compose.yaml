@@ -27,6 +27,13 @@ services:
     ports: ["8000:8000"]
     deploy: {replicas: 3}
 
+  site:
+    extends: web
+    profiles: !override [site]
+    depends_on: [db]
+    x-check-http: /health
+    deploy: {replicas: 2, placement: {constraints: [node.hostname==host1]}}
+
 configs:
   web.py: {file: ./web.py}
   writer.py: {file: ./writer.py}

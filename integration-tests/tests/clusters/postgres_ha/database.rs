@@ -12,14 +12,13 @@ use swarmlet_integration_tests::{Host, Image, busy, swarmlet_binary, wait_until}
 
 use crate::cluster::{Cluster, json_lines, read, text};
 
-const CRATE: &str = env!("CARGO_MANIFEST_DIR");
+pub(super) const CRATE: &str = env!("CARGO_MANIFEST_DIR");
 
 /// Covers a failover, the minute after which a member replaces its data, and the rest of an update.
 pub(crate) const RECOVERY_LIMIT: Duration = Duration::from_secs(240);
 
-/// Hosts reach no package mirror, so the base image already has the packages.
-const BASE_IMAGE: &str = "FROM patroni
-RUN ln -sf true /usr/bin/apt-get && ln -sf true /usr/bin/localedef && mkdir -p -m 1777 /tmp";
+/// The release of the example's base image.
+pub(crate) const DEBIAN: u8 = 13;
 
 pub(crate) struct Database {
     pub(crate) cluster: Cluster,
@@ -248,10 +247,20 @@ impl Member<'_> {
 
 /// Builds the example's image on each host.
 pub(crate) fn build_images(cluster: &Cluster, context: &Path) -> Result<()> {
-    cluster.hosts.import(&Image::patroni()?)?;
-    let words = ["build", "--tag=postgres-ha", &context.to_string_lossy()];
+    build_images_on(cluster, DEBIAN, context, "postgres-ha")
+}
+
+/// The same for the example of any release.
+pub(super) fn build_images_on(
+    cluster: &Cluster,
+    debian: u8,
+    context: &Path,
+    tag: &str,
+) -> Result<()> {
+    cluster.hosts.import(&Image::debian_with_patroni(debian)?)?;
+    let words = ["build", "--tag", tag, &context.to_string_lossy()];
     let build = |host: &Host| {
-        build_base_image(host)?;
+        tag_base_image(host, debian)?;
         host.docker(&words)?.success()?;
         host.sync()
     };
@@ -264,11 +273,12 @@ pub(crate) fn build_images(cluster: &Cluster, context: &Path) -> Result<()> {
     })
 }
 
-/// Makes the stand-in for the example's base image from [`Image::patroni`].
-pub(crate) fn build_base_image(host: &Host) -> Result<()> {
-    let script = r#"echo "$0" | docker build --tag debian:12-slim -"#;
-    let output = host.run("sh", &["-c", script, BASE_IMAGE])?;
-    output.success().map(drop)
+/// Lets [`Image::debian_with_patroni`] stand in for the example's base image.
+pub(crate) fn tag_base_image(host: &Host, debian: u8) -> Result<()> {
+    let names = [format!("debian-{debian}"), format!("debian:{debian}-slim")];
+    host.docker(&["tag", &names[0], &names[1]])?
+        .success()
+        .map(drop)
 }
 
 /// A directory next to the test programs that outlasts the hosts. Each run of a test has another one.

@@ -89,6 +89,35 @@ fn clients_follow_the_promotion_after_a_lost_host() {
     check_journals(&clients).unwrap();
 }
 
+#[test]
+fn tasks_whose_check_asks_the_database_outlast_a_failover_and_a_restore() {
+    let database = Database::start(4).unwrap();
+    let type_in = |lines: &str| database.type_in(lines).unwrap();
+    type_in("COMPOSE_PROFILES=site swarmlet stack deploy --resolve-image never");
+    let tasks = || type_in("swarmlet service ps --quiet site");
+    let wait_for_site = || {
+        wait_until(RECOVERY_LIMIT, "an answer of the site", || {
+            let request = "curl --fail --silent --max-time 2 127.0.0.1:8000/health";
+            database.type_in(request).map(Some)
+        })
+        .unwrap()
+    };
+    let (before, old, lost_at) = (tasks(), database.primary().unwrap(), now());
+
+    database.cluster.hosts.cut_power(&[old.host]).unwrap();
+    database.wait_for_successor(&old).unwrap();
+    wait_for_site();
+    let pause = now().saturating_sub(lost_at);
+    noted("a lost primary: pause of the site", &format!("{pause:.1?}"));
+    database.cluster.power_on(old.host).unwrap();
+    database.wait_for_standbys().unwrap();
+
+    type_in("swarmlet volume backup shop_db-1 now.backup --dump postgres");
+    type_in("swarmlet volume restore --yes shop_db-1 now.backup");
+    wait_for_site();
+    assert_eq!(tasks(), before);
+}
+
 /// An application reaches no standby by the name `db`. It cannot reach etcd, or command Patroni.
 fn only_the_primary_is_reached(database: &Database) -> Result<()> {
     let in_client = |script: &str| {

@@ -10,7 +10,8 @@ services:
   web: {image: whoami}
   db:
     image: postgres-ha
-    command: sh -c 'initdb && exec postgres'
+    # The locale of the official image, which the tutorial uses.
+    command: sh -c 'initdb --locale en_US.utf8 && exec postgres'
     stop_signal: SIGINT
     volumes: ["data:/data"]
     healthcheck: {test: pg_isready, interval: 1s}
@@ -25,11 +26,17 @@ swarmlet exec db psql -U shop -c "CREATE TABLE orders AS SELECT 'one book'"
 "#;
 
 const CHANGE_SETTINGS: &str = r#"
-swarmlet exec db patronictl edit-config --force --pg max_connections=200
+swarmlet exec db patronictl edit-config --force --pg max_connections=200 --pg wal_level=logical
+swarmlet exec db patronictl edit-config --force --set slots.reader.type=physical
 swarmlet exec db psql -c "ALTER ROLE postgres PASSWORD 'new'; ALTER ROLE replicator PASSWORD 'new'"
 echo new >postgres-ha/admin-password.txt
 swarmlet stack deploy --resolve-image never
 "#;
+
+const IGNORED_SETTING: &str = r"
+sed 's/^    max_slot_wal_keep_size.*/    max_worker_processes: 16/' $PATRONICTL_CONFIG_FILE >/tmp/patroni.yaml
+! PATRONICTL_CONFIG_FILE=/tmp/patroni.yaml timeout 20 python3 /opt/member/database.py 2>&1
+";
 
 #[test]
 fn a_database_moves_in_and_gets_other_settings() {
@@ -46,4 +53,17 @@ fn a_database_moves_in_and_gets_other_settings() {
     let limit =
         type_in("swarmlet exec db psql postgres://postgres:new@db -Atc 'SHOW max_connections'");
     assert_eq!(limit, "200");
+    assert_eq!(database.query("SHOW wal_level").unwrap(), "logical");
+    let slot = "SELECT count(*) FROM pg_replication_slots WHERE slot_name = 'reader'";
+    assert_eq!(database.query(slot).unwrap(), "1");
+
+    let refusal = database
+        .primary()
+        .unwrap()
+        .exec(&["sh", "-c", IGNORED_SETTING])
+        .unwrap();
+    assert!(
+        refusal.ends_with("--pg max_worker_processes=16`"),
+        "{refusal}"
+    );
 }

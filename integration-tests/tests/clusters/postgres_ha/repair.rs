@@ -17,6 +17,7 @@ type Scenario = fn(&Database, &Clients) -> Result<()>;
 #[test]
 fn members_recover_and_a_host_is_replaced_as_the_guide_says() {
     check(&[
+        renew_a_lost_lock,
         give_the_lock_to_a_lagging_standby,
         force_an_election,
         lose_wal,
@@ -160,6 +161,15 @@ fn empty_etcd_and_the_first_member(database: &Database, _: &Clients) -> Result<(
         first.logs()?
     );
     set_other_hosts("active")
+}
+
+/// Patroni 3.0 overwrote the lock of the successor, and all commits since the failover were lost.
+fn renew_a_lost_lock(database: &Database, _: &Clients) -> Result<()> {
+    let output = database
+        .primary()?
+        .exec(&["python3", "-c", include_str!("lock.py")])?;
+    ensure!(output == "refused\nTrue", "{output}");
+    Ok(())
 }
 
 fn give_the_lock_to_a_lagging_standby(database: &Database, clients: &Clients) -> Result<()> {

@@ -8,6 +8,15 @@ import psycopg2
 
 
 class Handler(BaseHTTPRequestHandler):
+    def do_GET(self):
+        """A health page that asks the database."""
+        try:
+            psycopg2.connect(os.environ["DATABASE_URL"], connect_timeout=2).close()
+            self.send_response_only(200)
+        except psycopg2.Error:
+            self.send_response_only(503)
+        self.end_headers()
+
     def do_POST(self):
         try:
             with closing(psycopg2.connect(os.environ["DATABASE_URL"], connect_timeout=2)) as connection:
