@@ -53,9 +53,12 @@ fn a_database_moves_in_and_gets_other_settings() {
     let limit =
         type_in("swarmlet exec db psql postgres://postgres:new@db -Atc 'SHOW max_connections'");
     assert_eq!(limit, "200");
-    assert_eq!(database.query("SHOW wal_level").unwrap(), "logical");
-    let slot = "SELECT count(*) FROM pg_replication_slots WHERE slot_name = 'reader'";
-    assert_eq!(database.query(slot).unwrap(), "1");
+    assert_eq!(
+        type_in("swarmlet exec db psql -Atc 'SHOW wal_level'"),
+        "logical"
+    );
+    let slots = type_in("swarmlet exec db psql -Atc 'SELECT slot_name FROM pg_replication_slots'");
+    assert!(slots.lines().any(|name| name == "reader"), "{slots}");
 
     let refusal = database
         .primary()

@@ -39,6 +39,7 @@ fn a_deployment_over_version_15_fails_and_the_guide_upgrades_it() {
         let words = Vec::from_iter(output.split_whitespace()).join(" ");
         assert!(words.contains(versions), "{output}");
         assert!(words.contains("#upgrade-postgresql"), "{output}");
+        type_in("swarmlet stack rollback --if-failed shop");
         database.wait_for_standbys().unwrap();
         assert_eq!(database.primary().unwrap().task, primary);
     }
