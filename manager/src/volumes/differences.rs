@@ -131,6 +131,9 @@ pub(super) fn check_whole(opened: &Opened) -> Result<()> {
         Some(Kind::Cluster | Kind::Images) => Err(failed(
             "this is the backup of a cluster: use `swarmlet cluster restore`",
         )),
+        Some(Kind::Wal) => Err(failed(
+            "this is one part of a continuous backup: remove the file from the command, and pass --at",
+        )),
         Some(Kind::Listing) => Err(failed(
             "this is only a list of files: use the file that ends in .backup",
         )),

@@ -44,9 +44,12 @@ pub use write::{Summary, Writer};
 /// The version of backups that are complete in themselves. New fields of the header do not need a new version.
 pub const FORMAT: u32 = 1;
 
-/// The version of differences and listings, and the latest that is read. An older program must not take a difference for
+/// The version of differences and listings. An older program must not take a difference for
 /// a whole volume.
 pub const DIFFERENCE_FORMAT: u32 = 2;
+
+/// The version of the objects of continuous backups, and the latest that is read.
+pub const WAL_FORMAT: u32 = 3;
 
 /// Starts a frame that zstd skips. Its length follows.
 const SKIPPABLE: [u8; 4] = 0x184D_2A50_u32.to_le_bytes();
@@ -89,6 +92,8 @@ pub enum Kind {
     Difference,
     /// What a full backup has seen of each file.
     Listing,
+    /// A base, a piece of WAL or a history file of a continuous backup.
+    Wal,
 }
 
 impl fmt::Display for Kind {
@@ -98,6 +103,7 @@ impl fmt::Display for Kind {
             Self::Volume | Self::Difference => "volume",
             Self::Listing => "listing",
             Self::Dump => "dump",
+            Self::Wal => "continuous",
             Self::Images => "image",
         })
     }
@@ -117,7 +123,7 @@ pub enum Error {
     WrongKey,
     /// The backup has this version of the format.
     #[error(
-        "the backup has format {0}, but this version of swarmlet reads only formats up to {DIFFERENCE_FORMAT}: upgrade swarmlet"
+        "the backup has format {0}, but this version of swarmlet reads only formats up to {WAL_FORMAT}: upgrade swarmlet"
     )]
     Newer(u32),
     /// The end is missing.

@@ -7,8 +7,7 @@ use age::DecryptError;
 use age::stream::StreamReader;
 
 use super::{
-    DIFFERENCE_FORMAT, Error, Header, Key, MAGIC, MAX_HEADER_BYTES, PADDING_UNIT, REMAINDER,
-    SKIPPABLE,
+    Error, Header, Key, MAGIC, MAX_HEADER_BYTES, PADDING_UNIT, REMAINDER, SKIPPABLE, WAL_FORMAT,
 };
 
 const AGE_MAGIC: &[u8] = b"age-encryption.org/";
@@ -101,7 +100,7 @@ fn read_header(plain: &mut impl Read, watch: &Watch) -> Result<Header, Error> {
     }
     // The version comes before everything that a later format may change.
     let format = u32::from_le_bytes(word()?);
-    if format > DIFFERENCE_FORMAT {
+    if format > WAL_FORMAT {
         return Err(Error::Newer(format));
     }
     let before_json = MAGIC.len() + 4;

@@ -8,7 +8,7 @@ use ring::digest::{Context, SHA256};
 
 use super::{
     DIFFERENCE_FORMAT, FORMAT, Header, Key, Kind, MAGIC, MAX_HEADER_BYTES, PADDING_UNIT, REMAINDER,
-    SKIPPABLE,
+    SKIPPABLE, WAL_FORMAT,
 };
 
 /// The default of zstd. It needs about 3 MB, and higher levels are slower than a disk.
@@ -32,6 +32,7 @@ impl<W: Write> Writer<W> {
     /// Writes the start of a backup to `output`, which needs no buffer.
     pub fn new(output: W, key: &Key, header: &Header) -> io::Result<Self> {
         let format = match header.kind {
+            Kind::Wal => WAL_FORMAT,
             Kind::Difference | Kind::Listing => DIFFERENCE_FORMAT,
             Kind::Cluster | Kind::Volume | Kind::Dump | Kind::Images => FORMAT,
         };
