@@ -14,3 +14,4 @@ pub mod operations;
 pub mod restore;
 pub mod untied_writers;
 pub mod volumes;
+pub mod wal;

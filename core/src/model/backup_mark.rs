@@ -51,6 +51,9 @@ macro_rules! on_primary {
     };
 }
 
+/// The value of the mark that adds the WAL to the dumps of `postgres`.
+pub const CONTINUOUS_MARK: &str = "postgres-continuous";
+
 /// The named pairs, with their scripts to dump, to load and to print the hashes of passwords. Backups carry only the
 /// name, so a script must load what every earlier release has dumped. A load first empties the server.
 const PAIRS: [(&str, &str, &str, &str); 2] = [pair!("postgres"), pair!("mariadb")];
@@ -86,6 +89,19 @@ impl Dump {
     pub const PLAIN_SERVER: &str = concat!(
         include_str!("dumps/prelude.sh"),
         include_str!("dumps/postgres-plain.sh")
+    );
+
+    /// The script of continuous backups, after a line that sets its argument.
+    pub const WAL: &str = concat!(
+        include_str!("dumps/prelude.sh"),
+        include_str!("dumps/postgres.sh"),
+        include_str!("dumps/postgres-wal.sh")
+    );
+
+    /// The same for the start of a replay.
+    pub const REPLAY: &str = concat!(
+        include_str!("dumps/prelude.sh"),
+        include_str!("dumps/postgres-replay.sh")
     );
 
     /// What the shell of a primary runs for a dump command. PostgreSQL itself confirms that it is no standby.
@@ -153,6 +169,7 @@ impl BackupMethod {
     pub fn parse(value: &str) -> Option<Self> {
         match value.strip_prefix("dump:").map(str::trim) {
             None if Dump::is_pair(value) => Some(Self::Dump(Dump::new(value, None))),
+            None if value == CONTINUOUS_MARK => Some(Self::Dump(Dump::new(Dump::POSTGRES, None))),
             None if value == "live" => Some(Self::Live),
             None => (value == "files").then_some(Self::Files),
             Some("") => None,
@@ -186,6 +203,15 @@ impl ServiceSpec {
             }
             Some((source, method))
         })
+    }
+
+    /// The sources of the mounts whose WAL is archived.
+    pub fn continuous_sources(&self) -> impl Iterator<Item = &str> {
+        let labels = self
+            .labels
+            .iter()
+            .filter(|(_, value)| *value == CONTINUOUS_MARK);
+        labels.filter_map(|(name, _)| name.strip_prefix(BACKUP_LABEL))
     }
 
     /// The sources of the mounts that need no backup.
@@ -303,7 +329,7 @@ impl ServiceSpec {
             };
             if BackupMethod::parse(value).is_none() {
                 return invalid(format!(
-                    "invalid value {value:?} of label {label}: expected false, live, files, postgres, mariadb or dump:COMMAND"
+                    "invalid value {value:?} of label {label}: expected false, live, files, postgres, postgres-continuous, mariadb or dump:COMMAND"
                 ));
             }
             if BackupMethod::parse(value) == Some(BackupMethod::Live) && self.can_mark_live(source)

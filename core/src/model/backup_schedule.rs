@@ -9,6 +9,7 @@ use serde::Serialize;
 use super::last_backup::{BackupNote, LastBackup};
 use super::location::Location;
 use super::time::{Timestamp, Version, nanoseconds};
+use super::wal::WalStatus;
 
 /// The settings and the progress of scheduled backups. A set is named by the time at which it was begun.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -47,6 +48,9 @@ pub struct BackupSchedule {
     /// The last backups of volumes on shared storage, which have no record.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub shared_volumes: Vec<BackupNote>,
+    /// The continuous backups at this destination.
+    #[serde(rename = "Continuous", skip_serializing_if = "Vec::is_empty")]
+    pub wal: Vec<WalStatus>,
 }
 
 /// The mounts of a destination, and the backups that it no longer has.

@@ -84,12 +84,15 @@ mod variable;
 mod volume;
 mod volume_files;
 mod volume_report;
+mod wal;
 
 pub use act::Act;
 pub use autoscale::{Autoscale, Scaling};
 pub use aws_role::RoleArn;
 pub use aws_secret::AwsSecret;
-pub use backup_mark::{BACKUP_LABEL, BackupMethod, Dump, LOAD_LABEL, NO_BACKUP_LABEL};
+pub use backup_mark::{
+    BACKUP_LABEL, BackupMethod, CONTINUOUS_MARK, Dump, LOAD_LABEL, NO_BACKUP_LABEL,
+};
 pub use backup_schedule::{
     BackupFailure, BackupSchedule, BackupTime, DestinationState, GoodBackup, LostSet, MissingBackup,
 };
@@ -193,6 +196,7 @@ pub use volume_files::VolumeFiles;
 pub use volume_report::{
     NodeVolumes, ReportedVolume, VolumeCopy, VolumeList, VolumeRemoval, VolumeReport, VolumeStamp,
 };
+pub use wal::{RestorableRange, WalCursor, WalProblem, WalStatus};
 
 #[cfg(test)]
 mod name_tests;

@@ -10,6 +10,17 @@ use crate::model::{DiskUser, Forward, LbPolicy, ProblemKind};
 /// Every feature that was added after the first schema. A commit that adds a value, a field or a kind of object
 /// also adds an entry here, whether users ask for it or nodes report it. A row of the table of settings needs none.
 pub const FEATURES: &[Feature] = &[
+    Feature {
+        name: "`x-backup: postgres-continuous`",
+        schema: 6,
+        is_used: |asked| match asked {
+            Asked::Service(spec) => spec.continuous_sources().next().is_some(),
+            Asked::Command(Command::SetBackupSchedule { schedule, .. }) => schedule
+                .as_ref()
+                .is_some_and(|schedule| !schedule.wal.is_empty()),
+            _ => false,
+        },
+    },
     LIVE_BACKUPS,
     PROPERTIES,
     Feature {

@@ -74,8 +74,13 @@ impl State {
             (task.is_live() || task.is_member())
                 && !service.is_some_and(|it| it.spec.task.is_same(&task.spec))
         });
+        let archives = self
+            .backup_schedule()
+            .into_iter()
+            .flat_map(|schedule| &schedule.wal);
         specs
             .map(|spec| &*spec.task)
+            .chain(archives.flat_map(|status| &status.images))
             .chain(outdated.map(|task| &*task.spec))
     }
 

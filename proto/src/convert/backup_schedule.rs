@@ -2,14 +2,14 @@
 
 use swarmlet_core::model::{
     BackupFailure, BackupSchedule, BackupTime, DestinationState, GoodBackup, Location, LostSet,
-    MissingBackup,
+    MissingBackup, RestorableRange, WalCursor, WalProblem, WalStatus,
 };
 
 use super::field::{self, Field, nested, record};
 use crate::v1;
 
 record!(BackupSchedule {
-    version, destination, keep, last_good, last_failure, failures, at, verifies, observed, shared_volumes;
+    version, destination, keep, last_good, last_failure, failures, at, verifies, observed, shared_volumes, wal;
     interval = interval_ns, since = since_ms, requested = requested_ms, open = open_ms
 });
 record!(GoodBackup { bytes, volumes; set = set_ms, at = at_ms });
@@ -24,6 +24,14 @@ record!(DestinationState {
 });
 record!(LostSet { bytes, is_partial, unmounted; set = set_ms, ends_at = ends_at_ms });
 record!(MissingBackup { location, earlier });
+record!(WalStatus {
+    volume, cursor, has_base, ranges, failure, base_failure, gap, shortfall, images;
+    caught_up_at = caught_up_at_ms, gap_after = gap_after_ms
+});
+record!(WalCursor { archive, system, timeline, position, anchor_start, anchor_bytes, anchor_sum; time = time_ms });
+record!(RestorableRange { ; from = from_ms, to = to_ms });
+record!(WalProblem { reason; at = at_ms });
+nested!(RestorableRange, WalCursor, WalProblem, WalStatus);
 nested!(
     BackupFailure,
     BackupTime,

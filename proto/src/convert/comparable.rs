@@ -164,6 +164,8 @@ const LATER: &[(u32, &Path)] = &[
     (5, &[160, 482, 4, 2, 630]),
     (5, &[500, 451, 630]),
     (5, &[500, 451, 631]),
+    // backup_schedule.wal
+    (6, &[160, 700]),
     // tasks.networks.mtu
     (2, &[5, 400, 6]),
     // nodes.problems.impaired

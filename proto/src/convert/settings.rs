@@ -129,6 +129,7 @@ pub(super) const LATER: &[(u32, &[u32])] = &[
     (2, &[4, 8, 8, 1, 6, 190]), // ContainerSettings.domainname
     (2, &[5, 7, 1, 6, 190]), // ContainerSettings.domainname
     (2, &[6, 1, 6, 190]), // ContainerSettings.domainname
+    (2, &[160, 700, 11, 1, 6, 190]), // ContainerSettings.domainname
     (2, &[900, 12, 8, 1, 6, 190]), // ContainerSettings.domainname
     (2, &[900, 16, 8, 1, 6, 190]), // ContainerSettings.domainname
     (2, &[901, 3, 5, 2, 8, 1, 6, 190]), // ContainerSettings.domainname
@@ -136,6 +137,7 @@ pub(super) const LATER: &[(u32, &[u32])] = &[
     (3, &[4, 8, 8, 1, 6, 480]), // ContainerSettings.aws_role
     (3, &[5, 7, 1, 6, 480]), // ContainerSettings.aws_role
     (3, &[6, 1, 6, 480]), // ContainerSettings.aws_role
+    (3, &[160, 700, 11, 1, 6, 480]), // ContainerSettings.aws_role
     (3, &[900, 12, 8, 1, 6, 480]), // ContainerSettings.aws_role
     (3, &[900, 16, 8, 1, 6, 480]), // ContainerSettings.aws_role
     (3, &[901, 3, 5, 2, 8, 1, 6, 480]), // ContainerSettings.aws_role
@@ -143,6 +145,7 @@ pub(super) const LATER: &[(u32, &[u32])] = &[
     (2, &[4, 8, 8, 1, 30, 3, 6]), // CheckTiming.host
     (2, &[5, 7, 1, 30, 3, 6]), // CheckTiming.host
     (2, &[6, 1, 30, 3, 6]), // CheckTiming.host
+    (2, &[160, 700, 11, 1, 30, 3, 6]), // CheckTiming.host
     (2, &[900, 12, 8, 1, 30, 3, 6]), // CheckTiming.host
     (2, &[900, 16, 8, 1, 30, 3, 6]), // CheckTiming.host
     (2, &[901, 3, 5, 2, 8, 1, 30, 3, 6]), // CheckTiming.host

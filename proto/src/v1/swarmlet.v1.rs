@@ -5263,6 +5263,66 @@ pub struct BackupSchedule {
     pub observed: ::core::option::Option<DestinationState>,
     #[prost(message, repeated, tag = "630")]
     pub shared_volumes: ::prost::alloc::vec::Vec<BackupNote>,
+    #[prost(message, repeated, tag = "700")]
+    pub wal: ::prost::alloc::vec::Vec<WalStatus>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct WalStatus {
+    #[prost(string, tag = "1")]
+    pub volume: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "2")]
+    pub cursor: ::core::option::Option<WalCursor>,
+    #[prost(bool, tag = "3")]
+    pub has_base: bool,
+    #[prost(message, repeated, tag = "4")]
+    pub ranges: ::prost::alloc::vec::Vec<RestorableRange>,
+    #[prost(uint64, tag = "5")]
+    pub caught_up_at_ms: u64,
+    #[prost(message, optional, tag = "6")]
+    pub failure: ::core::option::Option<WalProblem>,
+    #[prost(message, optional, tag = "7")]
+    pub base_failure: ::core::option::Option<WalProblem>,
+    #[prost(message, optional, tag = "8")]
+    pub gap: ::core::option::Option<WalProblem>,
+    #[prost(uint64, tag = "9")]
+    pub gap_after_ms: u64,
+    #[prost(message, optional, tag = "10")]
+    pub shortfall: ::core::option::Option<WalProblem>,
+    #[prost(message, repeated, tag = "11")]
+    pub images: ::prost::alloc::vec::Vec<TaskSpec>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct WalCursor {
+    #[prost(string, tag = "1")]
+    pub archive: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub system: u64,
+    #[prost(uint32, tag = "3")]
+    pub timeline: u32,
+    #[prost(uint64, tag = "4")]
+    pub position: u64,
+    #[prost(uint64, tag = "5")]
+    pub time_ms: u64,
+    #[prost(uint64, tag = "6")]
+    pub anchor_start: u64,
+    #[prost(uint64, tag = "7")]
+    pub anchor_bytes: u64,
+    #[prost(uint64, tag = "8")]
+    pub anchor_sum: u64,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RestorableRange {
+    #[prost(uint64, tag = "1")]
+    pub from_ms: u64,
+    #[prost(uint64, tag = "2")]
+    pub to_ms: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct WalProblem {
+    #[prost(uint64, tag = "1")]
+    pub at_ms: u64,
+    #[prost(string, tag = "2")]
+    pub reason: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct DestinationState {

@@ -30,7 +30,7 @@ pub(super) static MESSAGES: &[&[(u32, Rule)]] = &[
     &[(1, Message(24)), (11, Shown), (12, Shown), (13, Message(95))], // Placement
     &[(1, Hidden), (2, Shown), (3, Hidden)], // Constraint
     &[(1, Shown), (2, Hidden)], // Attachment
-    &[(1, Shown), (2, Hidden), (3, Hidden), (4, Hidden), (5, Labels), (6, Message(27)), (9, Message(31)), (12, Message(36)), (30, Message(41)), (230, Message(142)), (300, Message(30)), (340, Message(95)), (450, Message(35)), (451, Message(35)), (550, Message(28))], // ContainerSpec
+    &[(1, Shown), (2, Hidden), (3, Hidden), (4, Hidden), (5, Labels), (6, Message(27)), (9, Message(31)), (12, Message(36)), (30, Message(41)), (230, Message(145)), (300, Message(30)), (340, Message(95)), (450, Message(35)), (451, Message(35)), (550, Message(28))], // ContainerSpec
     &[(1, Hidden), (2, Hidden), (3, Hidden), (4, Hidden), (5, Shown), (6, Shown), (190, Hidden), (480, Hidden)], // ContainerSettings
     &[(1, Hidden), (2, Hidden), (3, Hidden), (8, Hidden), (11, Message(29))], // EngineOptions
     &[(1, Shown), (2, Shown), (3, Shown), (4, Shown), (5, Shown), (6, Shown), (7, Shown), (8, Hidden), (9, Hidden), (10, Hidden), (11, Hidden), (20, Shown)], // EngineSettings
@@ -138,46 +138,49 @@ pub(super) static MESSAGES: &[&[(u32, Rule)]] = &[
     &[(1, Shown), (2, Shown), (3, Shown), (4, Prose)], // VolumeRemoval
     &[(1, Shown), (2, Shown), (3, Shown), (4, Shown), (5, Shown), (6, Shown), (7, Shown), (8, Shown), (9, Shown), (10, Shown), (11, Shown), (12, Prose), (13, Shown), (180, Shown), (450, Shown), (451, Shown), (490, Shown)], // Operation
     &[(1, Message(134)), (2, Shown), (3, Shown), (4, Shown), (630, Shown), (660, Shown)], // BackupScheduleResponse
-    &[(1, Shown), (2, Shown), (3, Shown), (4, Shown), (5, Shown), (6, Shown), (7, Shown), (8, Message(136)), (9, Message(137)), (10, Shown), (480, Message(135)), (481, Shown)], // BackupSchedule
+    &[(1, Shown), (2, Shown), (3, Shown), (4, Shown), (5, Shown), (6, Shown), (7, Shown), (8, Message(139)), (9, Message(140)), (10, Shown), (480, Message(138)), (481, Shown), (700, Message(135))], // BackupSchedule
+    &[(1, Shown), (3, Shown), (4, Message(136)), (5, Shown), (6, Message(137)), (7, Message(137)), (8, Message(137)), (9, Shown), (10, Message(137)), (11, Message(19))], // WalStatus
+    &[(1, Shown), (2, Shown)], // RestorableRange
+    &[(1, Shown), (2, Prose)], // WalProblem
     &[(1, Shown), (2, Shown), (3, Shown)], // BackupTime
     &[(1, Shown), (2, Shown), (3, Shown), (4, Shown)], // GoodBackup
     &[(1, Shown), (2, Shown), (3, Prose)], // BackupFailure
-    &[(1, Message(139)), (2, Prose), (470, Values(&Prose))], // ImageList
-    &[(1, Message(140)), (2, Shown), (3, Shown), (4, Shown), (5, Shown), (6, Shown)], // ListedImage
-    &[(1, Shown), (2, Message(142)), (3, Shown), (4, Shown), (5, Shown), (6, Message(141))], // StoredImage
+    &[(1, Message(142)), (2, Prose), (470, Values(&Prose))], // ImageList
+    &[(1, Message(143)), (2, Shown), (3, Shown), (4, Shown), (5, Shown), (6, Shown)], // ListedImage
+    &[(1, Shown), (2, Message(145)), (3, Shown), (4, Shown), (5, Shown), (6, Message(144))], // StoredImage
     &[(1, Shown), (2, Shown)], // StackBuild
-    &[(1, Message(143))], // ImageContent
+    &[(1, Message(146))], // ImageContent
     &[(1, Message(95)), (2, Shown), (3, Shown)], // ImageVariant
-    &[(1, Shown), (2, Message(145)), (3, Message(146))], // ReadEventsResponse
+    &[(1, Shown), (2, Message(148)), (3, Message(149))], // ReadEventsResponse
     &[(1, Shown), (2, Shown)], // MissingEvents
     &[(1, Shown), (2, Shown), (3, Shown), (4, Shown), (5, Shown), (6, Shown), (7, Shown), (8, Shown), (9, Details), (10, Prose)], // Event
-    &[(1, Message(148))], // ListFindingsResponse
+    &[(1, Message(151))], // ListFindingsResponse
     &[(1, Shown), (2, Shown), (3, Prose), (4, Prose), (5, Shown), (6, Shown), (7, Prose), (9, Shown), (10, Shown)], // Finding
     &[(1, Shown), (2, Prose), (3, Shown), (4, Shown)], // NotifierStatus
-    &[(1, Message(152)), (2, Message(153)), (3, Prose), (4, Message(151))], // ReadLogsResponse
+    &[(1, Message(155)), (2, Message(156)), (3, Prose), (4, Message(154))], // ReadLogsResponse
     &[(1, Shown)], // LogHeader
     &[(1, Shown), (2, Shown), (3, Shown), (4, Shown), (5, Shown), (6, Shown), (300, Shown)], // LogSource
-    &[(1, Message(154))], // LogLines
+    &[(1, Message(157))], // LogLines
     &[(1, Shown), (2, Shown), (3, Shown), (4, Shown)], // LogLine
-    &[(1, Message(156)), (2, Values(&Message(158))), (3, Values(&Message(158))), (4, Shown)], // ReadUsageResponse
+    &[(1, Message(159)), (2, Values(&Message(161))), (3, Values(&Message(161))), (4, Shown)], // ReadUsageResponse
     &[(1, Shown), (2, Shown), (3, Shown), (490, Shown)], // TaskCpu
-    &[(1, Shown), (2, Message(158)), (3, Values(&Shown))], // ReadHistoryResponse
+    &[(1, Shown), (2, Message(161)), (3, Values(&Shown))], // ReadHistoryResponse
     &[(1, Shown), (2, Shown), (3, Shown), (4, Shown), (5, Shown), (6, Shown), (7, Shown), (8, Shown)], // UsagePoint
 ];
 
 /// The message with which an RPC answers.
 pub(super) static ANSWERS: &[(&str, usize)] = &[
-    ("Logs/ReadLogs", 150),
+    ("Logs/ReadLogs", 153),
     ("BackupSchedules/ConfigureBackups", 133),
     ("BackupSchedules/InspectBackups", 133),
     ("LocalBalancer/BalancerStatus", 114),
     ("Local/Info", 83),
-    ("Events/ReadEvents", 144),
-    ("Notifications/SetNotifyUrl", 149),
-    ("Notifications/TestNotifier", 149),
-    ("Notifications/InspectNotifier", 149),
-    ("Notifications/SetPingUrl", 149),
-    ("Notifications/ListFindings", 147),
+    ("Events/ReadEvents", 147),
+    ("Notifications/SetNotifyUrl", 152),
+    ("Notifications/TestNotifier", 152),
+    ("Notifications/InspectNotifier", 152),
+    ("Notifications/SetPingUrl", 152),
+    ("Notifications/ListFindings", 150),
     ("Control/InspectCluster", 85),
     ("Control/ListNodes", 89),
     ("Control/ListServices", 45),
@@ -187,7 +190,7 @@ pub(super) static ANSWERS: &[(&str, usize)] = &[
     ("Control/ListVolumes", 124),
     ("Control/ListCertificates", 122),
     ("Control/ListTasks", 67),
-    ("Images/ListImages", 138),
-    ("Usage/ReadUsage", 155),
-    ("Usage/ReadHistory", 157),
+    ("Images/ListImages", 141),
+    ("Usage/ReadUsage", 158),
+    ("Usage/ReadHistory", 160),
 ];

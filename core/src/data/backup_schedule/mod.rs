@@ -244,7 +244,7 @@ pub(crate) fn mounts_of<'a>(
 }
 
 /// Whether a mount's source gives this name in some slot.
-fn is_named(service: &Service, source: &str, name: &str) -> bool {
+pub(crate) fn is_named(service: &Service, source: &str, name: &str) -> bool {
     let Ok(parts) = template(source) else {
         return false;
     };
@@ -356,6 +356,7 @@ pub fn configured(
             failures: 0,
             observed: None,
             shared_volumes: Vec::new(),
+            wal: Vec::new(),
         },
     };
     time_of_day::configure(&mut schedule, known, given, now)?;

@@ -226,6 +226,23 @@ impl BackupSet {
         })
     }
 
+    /// The location above the folder of its cluster.
+    #[must_use]
+    pub fn prefix(&self) -> Location {
+        let above = |name: &str| name.rsplitn(3, '/').nth(2).unwrap_or_default().to_owned();
+        match &self.location {
+            Location::Path(path) => Location::Path(
+                Some(above(path))
+                    .filter(|path| !path.is_empty())
+                    .unwrap_or("/".to_owned()),
+            ),
+            Location::Bucket { bucket, key } => Location::Bucket {
+                bucket: bucket.clone(),
+                key: above(key),
+            },
+        }
+    }
+
     /// Whether the leader made it.
     #[must_use]
     pub fn is_scheduled(&self) -> bool {

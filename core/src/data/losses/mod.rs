@@ -16,7 +16,7 @@
 //! | a node is drained, demoted or removed | several nodes have the name | data that only this node has |
 //! | a volume is given up, or gets another copy | a task may still write to the present one | the data in use |
 //! | a copy is deleted | it may be the last one | its files |
-//! | the latest backup is restored | it would roll a database back that has only lost one member | |
+//! | the latest backup is restored | it would roll a database back that has only lost one member, or the data exists and has a continuous backup | |
 //! | a restore or a move replaces files, or loads a dump | | the data in use; files on the target |
 //!
 //! # Invariants
@@ -129,6 +129,8 @@ pub enum RefusalKind {
     LastCopy,
     /// The database serves, and only a member was lost.
     NeedlessRestore,
+    /// The latest state of a continuous backup is the one that the database has.
+    MissingTime,
 }
 
 /// The losses of a request.
@@ -184,8 +186,9 @@ pub fn assess(state: &State, request: Request<'_>) -> Result<Vec<Loss>, Refusal>
         }
         Request::RestoreLatest { volume, backup_at } => {
             let refusal = restores::needless(state, volume, backup_at);
-            RefusalKind::NeedlessRestore
-                .refuse(refusal)
+            RefusalKind::NeedlessRestore.refuse(refusal)?;
+            RefusalKind::MissingTime
+                .refuse(restores::lacks_time(state, volume))
                 .map(|()| Vec::new())
         }
         Request::ReplaceFiles(operation, present) => {

@@ -3,10 +3,10 @@
 use super::{Loss, LossKind};
 use crate::model::{Node, Operation, OperationKind, Timestamp};
 use crate::operations::hostname;
-use crate::primary;
-use crate::rules::members::MemberVolumes;
+use crate::rules::members::{MemberVolumes, backup_name};
 use crate::state::State;
 use crate::volumes::{Presence, presence};
+use crate::{primary, wal};
 
 /// What the target of an operation has in a volume.
 #[derive(Debug, Clone)]
@@ -59,6 +59,21 @@ pub(super) fn needless(state: &State, name: &str, backup_at: Option<Timestamp>) 
         service.spec.name,
         primary.name()
     ))
+}
+
+/// Why a restore must say which state it means.
+pub(super) fn lacks_time(state: &State, name: &str) -> Option<String> {
+    let is_archived = wal::archived(state).contains(&backup_name(state, name));
+    let earliest = wal::status(state, name).and_then(|status| status.ranges.first());
+    let range = earliest.map_or(String::new(), |range| {
+        format!(" from {} on, or a duration such as 10m", range.from)
+    });
+    (is_archived && wal::has_data(state, name)).then(|| {
+        format!(
+            "volume {name} still has its data, and the latest state of its continuous backup has any mistake too: pass --at \
+             with a time{range}; or pass --set with a set from `swarmlet cluster backups ls`"
+        )
+    })
 }
 
 pub(super) fn replace_files(

@@ -31,6 +31,12 @@ pub struct Plan {
 #[error("{0}")]
 pub struct Refused(pub(super) String);
 
+impl Refused {
+    pub(crate) fn new(reason: String) -> Self {
+        Self(reason)
+    }
+}
+
 impl Plan {
     /// The operation to propose. `apply` sets its times.
     #[must_use]
@@ -149,7 +155,10 @@ pub fn missing_hosts(state: &State, name: &str) -> usize {
     if !is_lost || suitable(state, &companions(state, name)).is_ok() {
         return 0;
     }
-    let replicas = members.service.spec.mode.replicas().unwrap_or_default() as usize;
+    let replicas = match members.service.spec.mode.replicas().unwrap_or_default() {
+        0 => members.records().count(),
+        replicas => replicas as usize,
+    };
     replicas.saturating_sub(state.nodes().filter(|node| node.is_ready()).count())
 }
 

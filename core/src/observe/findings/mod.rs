@@ -19,6 +19,7 @@ mod requests;
 mod services;
 #[cfg(test)]
 mod tests;
+mod wal;
 
 use crate::certificates;
 use crate::model::{NodeId, Notifier, Timestamp};
@@ -99,6 +100,7 @@ pub fn all(state: &State, now: Timestamp) -> Vec<Finding> {
     }
     found.extend(ports::public_metrics(state));
     found.extend(data::find(state, now));
+    found.extend(wal::find(state, now));
     let shared = crate::losses::stacks::shared_databases(state).into_iter();
     found.extend(shared.map(|(text, remedy)| FindingLevel::Warning.of("volumes", text, remedy)));
     found.extend(aws::find(state, now));

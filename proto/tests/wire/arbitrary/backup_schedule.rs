@@ -5,7 +5,7 @@ use proptest::prelude::*;
 use swarmlet_core::command::Command;
 use swarmlet_core::model::{
     BackupFailure, BackupSchedule, BackupTime, DestinationState, GoodBackup, LastBackup, LostSet,
-    MissingBackup,
+    MissingBackup, RestorableRange, WalCursor, WalProblem, WalStatus,
 };
 
 use super::{duration, one_of, text, timestamp, version};
@@ -61,14 +61,64 @@ pub(crate) fn schedule() -> BoxedStrategy<Option<BackupSchedule>> {
             failures,
             observed,
             shared_volumes: Vec::new(),
+            wal: Vec::new(),
         },
     );
     let shared = proptest::collection::vec(super::operation::backup_note(), 0..2);
-    let schedule = (schedule, shared).prop_map(|(schedule, shared_volumes)| BackupSchedule {
-        shared_volumes,
-        ..schedule
-    });
+    let schedule =
+        (schedule, shared, option::of(wal())).prop_map(|(schedule, shared_volumes, wal)| {
+            BackupSchedule {
+                shared_volumes,
+                wal: Vec::from_iter(wal),
+                ..schedule
+            }
+        });
     option::of(schedule).boxed()
+}
+
+fn wal() -> BoxedStrategy<WalStatus> {
+    let problem = (timestamp(), text()).prop_map(|(at, reason)| WalProblem { at, reason });
+    let cursor = (text(), any::<(u32, [u64; 5])>(), timestamp()).prop_map(
+        |(archive, (timeline, numbers), time)| {
+            let [system, position, anchor_start, anchor_bytes, anchor_sum] = numbers;
+            WalCursor {
+                archive,
+                system,
+                timeline,
+                position,
+                time,
+                anchor_start,
+                anchor_bytes,
+                anchor_sum,
+            }
+        },
+    );
+    let fields = (
+        (text(), option::of(cursor), any::<bool>()),
+        proptest::collection::vec(timestamp(), 4),
+        proptest::collection::vec(option::of(problem), 4),
+        option::of(super::spec::task_spec()),
+    );
+    let status =
+        fields.prop_map(
+            |((volume, cursor, has_base), times, problems, image)| WalStatus {
+                volume,
+                cursor,
+                has_base,
+                ranges: vec![RestorableRange {
+                    from: times[0],
+                    to: times[1],
+                }],
+                caught_up_at: times[2],
+                failure: problems[0].clone(),
+                base_failure: problems[1].clone(),
+                gap: problems[2].clone(),
+                gap_after: times[3],
+                shortfall: problems[3].clone(),
+                images: Vec::from_iter(image),
+            },
+        );
+    status.boxed()
 }
 
 fn observed() -> BoxedStrategy<DestinationState> {

@@ -1,0 +1,350 @@
+//! What the objects of a volume can restore, by their names.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+use super::names::{ArchiveId, Base, Fork, Object, Piece};
+use crate::backup_sets::Entry;
+use crate::model::{RestorableRange, Timestamp, WalCursor};
+
+/// The state and the messages have room for this many.
+const MAX_RANGES: usize = 10;
+
+/// All archives of one volume.
+#[derive(Debug, Clone, Default)]
+pub struct Catalog {
+    pub(super) archives: BTreeMap<ArchiveId, BTreeSet<Object>>,
+}
+
+/// The state that a user asks for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Target {
+    /// All that the newest archive has.
+    Latest,
+    /// The commits up to this time.
+    Time(Timestamp),
+}
+
+/// What a replay reads.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Recovery {
+    /// It has all objects.
+    pub archive: ArchiveId,
+    /// The replay starts here.
+    pub base: Base,
+    /// Each one ends after its predecessor, and begins no later than at that end. The first has the base's start.
+    pub pieces: Vec<Piece>,
+    /// The history of the last timeline, unless that is the base's.
+    pub history: Option<Fork>,
+    /// The replay stops here.
+    pub target: Target,
+    /// The time of the resulting state.
+    pub time: Timestamp,
+    /// Whether the archive has pieces that do not follow these.
+    pub(super) has_gap: bool,
+}
+
+/// A target that the archives do not have.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub struct Unreachable {
+    target: Target,
+    ranges: Vec<RestorableRange>,
+}
+
+impl Catalog {
+    /// Reads the listing of a volume's folder. Other names are ignored.
+    #[must_use]
+    pub fn new(entries: impl IntoIterator<Item = Entry>) -> Self {
+        let mut catalog = Self::default();
+        for (archive, object) in entries
+            .into_iter()
+            .filter_map(|entry| ArchiveId::parse_path(&entry.name))
+        {
+            catalog.archives.entry(archive).or_default().insert(object);
+        }
+        catalog
+    }
+
+    /// The number of its objects.
+    #[must_use]
+    pub fn len(&self) -> usize {
+        self.archives.values().map(BTreeSet::len).sum()
+    }
+
+    /// Whether it has no object.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
+    /// Adds the leader's last check. It extends a quiet archive, and shows if the last pieces are missing.
+    pub fn add_check(&mut self, cursor: &WalCursor) {
+        if let Some(archive) = ArchiveId::parse(&cursor.archive) {
+            let objects = self.archives.entry(archive).or_default();
+            objects.insert(Object::Piece(cursor.check()));
+        }
+    }
+
+    /// Leaves out an object that has expired.
+    pub fn remove(&mut self, archive: ArchiveId, object: &Object) {
+        if let Some(objects) = self.archives.get_mut(&archive) {
+            objects.remove(object);
+        }
+    }
+
+    /// Leaves out an object that cannot be used. The WAL of a piece still counts as written.
+    pub fn discard(&mut self, archive: ArchiveId, object: &Object) {
+        self.remove(archive, object);
+        if let Object::Piece(piece) = *object {
+            let objects = self.archives.entry(archive).or_default();
+            objects.insert(Object::Piece(Piece {
+                start: piece.end,
+                ..piece
+            }));
+        }
+    }
+
+    /// Leaves out the archives of other [data](crate::model::Volume::data).
+    pub fn retain_data(&mut self, data: Timestamp) {
+        self.archives.retain(|archive, _| archive.data == data);
+    }
+
+    /// The times that can be reached, oldest first.
+    #[must_use]
+    pub fn ranges(&self) -> Vec<RestorableRange> {
+        merged(
+            self.archives
+                .keys()
+                .flat_map(|archive| self.ranges_of(*archive)),
+        )
+    }
+
+    /// The oldest range and the newest ones.
+    #[must_use]
+    pub fn shown_ranges(&self) -> Vec<RestorableRange> {
+        let mut ranges = self.ranges();
+        if ranges.len() > MAX_RANGES {
+            ranges.drain(1..=ranges.len() - MAX_RANGES);
+        }
+        ranges
+    }
+
+    /// The images of all bases.
+    #[must_use]
+    pub fn images(&self) -> BTreeSet<u64> {
+        let bases = self
+            .archives
+            .keys()
+            .flat_map(|archive| self.bases(*archive));
+        bases.map(|base| base.image).collect()
+    }
+
+    /// The shortest replay that gives a target.
+    ///
+    /// # Errors
+    /// No base is that old, or the WAL ends or has a gap before the target.
+    pub fn recovery(&self, target: Target) -> Result<Recovery, Unreachable> {
+        let found = match target {
+            Target::Latest => self.newest().filter(|recovery| self.is_latest(recovery)),
+            Target::Time(time) => self.archives.keys().rev().find_map(|archive| {
+                let mut bases = self.bases(*archive).rev().filter(|base| base.time <= time);
+                bases.find_map(|base| self.replay(*archive, base, target))
+            }),
+        };
+        found.ok_or_else(|| Unreachable {
+            target,
+            ranges: self.shown_ranges(),
+        })
+    }
+
+    /// The replay of the newest state that can be reached.
+    #[must_use]
+    pub fn newest(&self) -> Option<Recovery> {
+        self.archives.keys().rev().find_map(|archive| {
+            let replays = self
+                .bases(*archive)
+                .filter_map(|base| self.replay(*archive, base, Target::Latest));
+            replays.max_by_key(|recovery| (!recovery.has_gap, recovery.time))
+        })
+    }
+
+    /// Whether nothing is known of a later state.
+    #[must_use]
+    pub fn is_latest(&self, recovery: &Recovery) -> bool {
+        !recovery.has_gap && self.archives.keys().next_back() == Some(&recovery.archive)
+    }
+
+    /// When the database was last seen.
+    #[must_use]
+    pub fn last_check(&self) -> Option<Timestamp> {
+        let pieces = self
+            .archives
+            .keys()
+            .flat_map(|archive| self.pieces(*archive));
+        pieces.map(|piece| piece.time).max()
+    }
+
+    /// The newest base from which the WAL leads to a cursor.
+    #[must_use]
+    pub fn newest_base(&self, cursor: &WalCursor) -> Option<Base> {
+        let archive = ArchiveId::parse(&cursor.archive)?;
+        self.bases(archive).rev().find(|base| {
+            let replay = self.replay(archive, *base, Target::Latest);
+            let last = replay.and_then(|replay| replay.pieces.last().copied());
+            last.is_some_and(|last| (last.timeline, last.end) >= (cursor.timeline, cursor.position))
+        })
+    }
+
+    /// The time after which the archive of a cursor has its last gap.
+    pub(super) fn gap_in(&self, cursor: &WalCursor) -> Option<Timestamp> {
+        let mut ranges = merged(self.ranges_of(ArchiveId::parse(&cursor.archive)?));
+        if self.newest_base(cursor).is_some() {
+            ranges.pop();
+        }
+        ranges.last().map(|range| range.to)
+    }
+
+    pub(super) fn bases(&self, archive: ArchiveId) -> impl DoubleEndedIterator<Item = Base> {
+        let objects = self.archives.get(&archive).into_iter();
+        let bases = objects.flat_map(|objects| {
+            let markers = objects.iter().map_while(|object| match object {
+                Object::Marker(base) => Some(*base),
+                _ => None,
+            });
+            markers.filter(|base| objects.contains(&Object::Files(base.begun)))
+        });
+        Vec::from_iter(bases).into_iter()
+    }
+
+    fn pieces(&self, archive: ArchiveId) -> impl Iterator<Item = Piece> {
+        let objects = self.archives.get(&archive).into_iter().flatten();
+        objects.filter_map(|object| match object {
+            Object::Piece(piece) => Some(*piece),
+            _ => None,
+        })
+    }
+
+    fn fork(&self, archive: ArchiveId, timeline: u32, parent: u32) -> Option<Fork> {
+        let first = Object::History(Fork {
+            timeline,
+            parent,
+            position: 0,
+        });
+        match self.archives.get(&archive)?.range(first..).next()? {
+            Object::History(fork) if (fork.timeline, fork.parent) == (timeline, parent) => {
+                Some(*fork)
+            }
+            _ => None,
+        }
+    }
+
+    fn ranges_of(&self, archive: ArchiveId) -> impl Iterator<Item = RestorableRange> {
+        self.bases(archive).filter_map(move |base| {
+            let to = self.replay(archive, base, Target::Latest)?.time;
+            Some(RestorableRange {
+                from: base.time,
+                to,
+            })
+        })
+    }
+
+    /// Follows the WAL from a base until it has the target. `None` if it ends earlier, or before the base does.
+    pub(super) fn replay(
+        &self,
+        archive: ArchiveId,
+        base: Base,
+        target: Target,
+    ) -> Option<Recovery> {
+        let mut recovery = Recovery {
+            archive,
+            base,
+            pieces: Vec::new(),
+            history: None,
+            target,
+            time: base.time,
+            has_gap: false,
+        };
+        let (mut timeline, mut position) = (base.timeline, base.start);
+        let later = self
+            .pieces(archive)
+            .filter(|piece| (piece.timeline, piece.end) > (base.timeline, base.start));
+        for piece in later {
+            if piece.timeline > timeline {
+                // What is missing on the old timeline does not matter if the failover has discarded it.
+                let is_first = piece.start % archive.segment_bytes == 0 && piece.start < piece.end;
+                // A leader that repeats a step may skip a timeline that its predecessor has stored.
+                let kept = recovery
+                    .pieces
+                    .iter()
+                    .rfind(|earlier| earlier.start < piece.start);
+                let parents =
+                    [timeline, kept.map_or(base.timeline, |kept| kept.timeline)].into_iter();
+                let fork = parents
+                    .filter_map(|parent| self.fork(archive, piece.timeline, parent))
+                    .find(|fork| {
+                        is_first
+                            && fork.position >= base.end
+                            && piece.start <= position.min(fork.position)
+                    });
+                if fork.is_some() {
+                    recovery
+                        .pieces
+                        .retain(|earlier| earlier.start < piece.start);
+                    (timeline, position, recovery.history) = (piece.timeline, piece.start, fork);
+                }
+            }
+            recovery.has_gap = piece.timeline != timeline || piece.start > position;
+            if recovery.has_gap {
+                continue;
+            }
+            if piece.end > position {
+                recovery.pieces.push(piece);
+                position = piece.end;
+            }
+            recovery.time = recovery.time.max(piece.time);
+            if let Target::Time(time) = target
+                && time <= recovery.time
+                && position >= base.end
+            {
+                return Some(Recovery { time, ..recovery });
+            }
+        }
+        (target == Target::Latest && position >= base.end && position > base.start)
+            .then_some(recovery)
+    }
+}
+
+impl fmt::Display for Unreachable {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.target {
+            Target::Latest => f.write_str(
+                "the latest state cannot be restored, because its WAL has a gap or no base yet",
+            )?,
+            Target::Time(time) => write!(f, "the state at {time} cannot be restored")?,
+        }
+        let ranges = self
+            .ranges
+            .iter()
+            .map(|range| format!("{} to {}", range.from, range.to));
+        match Vec::from_iter(ranges).join(", or from ").as_str() {
+            "" => f.write_str(
+                ": no base is complete; see `swarmlet doctor`, or choose a dump with --set",
+            ),
+            ranges => write!(
+                f,
+                ": pass --at with a time from {ranges}; or choose a dump with --set"
+            ),
+        }
+    }
+}
+
+fn merged(ranges: impl Iterator<Item = RestorableRange>) -> Vec<RestorableRange> {
+    let mut merged: Vec<RestorableRange> = Vec::new();
+    for range in BTreeSet::from_iter(ranges) {
+        match merged.last_mut().filter(|last| range.from <= last.to) {
+            Some(last) => last.to = last.to.max(range.to),
+            None => merged.push(range),
+        }
+    }
+    merged
+}

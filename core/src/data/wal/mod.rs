@@ -1,0 +1,356 @@
+//! Continuous backups of PostgreSQL: the leader archives the write-ahead log, and a restore replays it to any time.
+//!
+//! ```text
+//! archive   leader ─ probe, every 8 s ─▶ primary ══ new bytes of pg_wal ══▶ leader: seal ══▶ destination
+//!           leader ─ after each dump ──▶ primary ══ pg_basebackup ════════▶ leader: seal ══▶ destination
+//!
+//! restore   names ─▶ base and pieces ══▶ manager: find the last record ══▶ container of the base's image, without a network
+//!                                                    today's restore or export ◀══ dump ══╯
+//! ```
+//!
+//! Scripts in the database's container do the work (`model/dumps/postgres-wal.sh`), so the image needs no program, key or
+//! restart. There is no slot and no `archive_command`: `wal_keep_size` is the only buffer, so a dead destination can
+//! neither fill the disk nor delay a commit. It causes a gap instead.
+//!
+//! An *archive* is one history of one database, across its failovers. It has *pieces* of WAL and *bases*. `names.rs` has the
+//! objects, `archiving.rs` what to copy next, `catalog.rs` what the names can restore, `retention.rs` what may go, and
+//! `records.rs` where a replay stops. `manager/src/volumes/wal` carries this out.
+//!
+//! # Invariants
+//!
+//! - A piece's time is one before which every acknowledged commit is in the WAL up to the piece's end.
+//! - An archive continues only if the database still has the bytes of its [anchor](WalCursor::anchor_start).
+//! - A base counts only once its WAL is archived. The names alone then say which times can be reached.
+//! - Pieces may overlap, so every step can be repeated, by any leader.
+//! - Nothing is archived while a restore has loaded a part of its data.
+//! - A replay counts only if PostgreSQL has stopped at the record that swarmlet has chosen. PostgreSQL alone takes the first
+//!   missing byte for the end.
+//!
+//! # Failures
+//!
+//! | event | effect |
+//! |---|---|
+//! | the leader changes | the next one continues from the note in the state |
+//! | the database restarts, moves or fails over | the archive continues; WAL that a failover discards stays on its old timeline |
+//! | the destination is slow or down | a finding; the leader catches up from `pg_wal` |
+//! | `pg_wal` no longer has the next bytes, or has others | a gap: a finding, a new archive and a new base |
+//! | the destination loses an object | the same at the next listing, within the archive |
+//! | a restore replaces the database | a new archive; the old one stays, so the restore can be undone |
+//! | an object is damaged or foreign, or the replay fails | a chosen time fails before any change; lost data gets the newest state that works, and a finding |
+
+mod archiving;
+mod catalog;
+mod names;
+mod records;
+mod replay;
+mod retention;
+#[cfg(test)]
+mod simulation;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+pub use archiving::{ANCHOR_BYTES, Discontinuity, InvalidProbe, Probe, Span, Transfer};
+pub use catalog::{Catalog, Recovery, Target, Unreachable};
+pub use names::{ArchiveId, Base, FOLDER, Fork, Object, Piece, checksum, folder, image_id};
+pub use records::{InvalidWal, PAGE_BYTES, Scanner, Stop};
+pub use replay::{image_of, plan_replay, replay_job};
+pub use retention::horizon;
+
+use crate::backup_schedule::{is_named, recorded_backup};
+use crate::model::{
+    BackupSchedule, NodeState, Operation, OperationKind, OperationPhase, Service, Task, TaskState,
+    Timestamp, WalCursor, WalProblem, WalStatus, cut,
+};
+use crate::operations::Refused;
+use crate::operations::members::primary_of;
+use crate::rules::members::{MemberVolumes, backup_name};
+use crate::state::State;
+use crate::volumes::{Presence, presence};
+
+/// The time between two checks of a database. It leaves 7 s of the promised 15 s for the upload.
+pub const CHECK_EVERY: Duration = Duration::from_secs(8);
+
+/// The time between two notes in the state, while only the cursor changes.
+pub const NOTE_EVERY: Duration = Duration::from_secs(30);
+
+/// How long a restore waits for the newest WAL.
+pub const CATCH_UP_WITHIN: Duration = Duration::from_secs(20);
+
+/// Every manager stores the reasons.
+const MAX_REASON_BYTES: usize = 1000;
+
+/// The volumes whose WAL is archived, by the names of their backups.
+#[must_use]
+pub fn archived(state: &State) -> BTreeSet<String> {
+    let mut names = BTreeSet::new();
+    for service in state
+        .services()
+        .filter(|_| state.backup_schedule().is_some())
+    {
+        for source in service.spec.continuous_sources() {
+            let volumes = state
+                .volumes()
+                .filter(|volume| is_named(service, source, &volume.name));
+            names.extend(volumes.map(|volume| backup_name(state, &volume.name)));
+        }
+    }
+    names
+}
+
+/// The note about a volume, or about the service whose member has it.
+#[must_use]
+pub fn status<'a>(state: &'a State, name: &str) -> Option<&'a WalStatus> {
+    state.backup_schedule()?.wal_of(&backup_name(state, name))
+}
+
+/// The name of a volume's backups, for a client that has only the services.
+#[must_use]
+pub fn backup_name_among(services: &[Service], name: &str) -> String {
+    let mut replicated = services.iter().filter(|service| service.spec.has_primary());
+    let shared = replicated.find_map(|service| {
+        let source = service
+            .spec
+            .slot_sources()
+            .find(|source| is_named(service, source, name))?;
+        Some(service.volume_of_slot(source, 1))
+    });
+    shared.unwrap_or_else(|| name.to_owned())
+}
+
+/// Whether tasks can still use the data of a volume, or of another member of its service.
+#[must_use]
+pub fn has_data(state: &State, name: &str) -> bool {
+    let is_there = |volume| {
+        let is_gone = matches!(
+            presence(state, volume),
+            Presence::Missing | Presence::Replaced
+        );
+        let node = state.node(&volume.node);
+        !is_gone && node.is_some_and(|node| node.status.state != NodeState::Down)
+    };
+    match MemberVolumes::of(state, name) {
+        Some(members) => members.incomplete().is_none() && members.records().any(is_there),
+        None => state.volume(name).is_some_and(is_there),
+    }
+}
+
+/// Whether a load into the primary has begun since an archive did. Its WAL would make a partial load restorable.
+#[must_use]
+pub fn is_overwritten(state: &State, name: &str, archive: ArchiveId) -> bool {
+    let has_loaded = |load: &Operation| {
+        load.loads_primary() && load.is_copied && (load.is_active() || load.since > archive.started)
+    };
+    MemberVolumes::of(state, name).is_some_and(|members| {
+        members.incomplete().is_some() || members.operations().any(has_loaded)
+    })
+}
+
+/// The task to ask for WAL, and its name for the volume; `None` if none can commit. A task that drains still counts.
+///
+/// # Errors
+/// The database may run, but cannot be asked.
+pub fn source<'a>(state: &'a State, name: &str) -> Result<Option<(&'a Task, String)>, Refused> {
+    if let Some(members) = MemberVolumes::of(state, name) {
+        let mut tasks = state.tasks_of(&members.service.id);
+        let may_commit = members.incomplete().is_none() && tasks.any(is_running);
+        return may_commit.then(|| primary_of(state, members)).transpose();
+    }
+    let marks = |service: &&Service| {
+        let mut sources = service.spec.continuous_sources();
+        sources.any(|source| is_named(service, source, name))
+    };
+    let tasks = state
+        .services()
+        .filter(marks)
+        .flat_map(|service| state.tasks_of(&service.id));
+    let users =
+        tasks.filter(|task| is_running(task) && task.volumes().iter().any(|own| own == name));
+    let only_reads = |task: &Task| {
+        let mut mounts = task
+            .spec
+            .containers
+            .iter()
+            .flat_map(|container| &container.mounts);
+        mounts.any(|mount| mount.source == name && mount.read_only)
+    };
+    let Some(task) = users.min_by_key(|task| (only_reads(task), task.slot)) else {
+        return Ok(None);
+    };
+    match task.node.as_ref().and_then(|id| state.node(id)) {
+        Some(node) if !node.is_ready() => Err(Refused::new(format!(
+            "{} is not ready",
+            node.description.hostname
+        ))),
+        node => Ok(node.map(|_| (task, name.to_owned()))),
+    }
+}
+
+fn is_running(task: &Task) -> bool {
+    task.status.state == TaskState::Running
+}
+
+/// Whether the database is about to stop or to be replaced. Its last commits then need checks in quick succession.
+#[must_use]
+pub fn is_ending(state: &State, name: &str) -> bool {
+    let is_held = |load: &Operation| load.is_active() && load.phase > OperationPhase::Preparing;
+    let Ok(Some((task, _))) = source(state, name) else {
+        return false;
+    };
+    task.draining.is_some()
+        || !task.is_member()
+        || MemberVolumes::of(state, name).is_some_and(|members| members.operations().any(is_held))
+}
+
+/// Whether a restore or an export may be waiting for the newest WAL.
+#[must_use]
+pub fn is_awaited(state: &State, now: Timestamp) -> bool {
+    state.operations().any(|operation| {
+        operation.kind == OperationKind::Verify
+            && operation.volumes.is_empty()
+            && operation.is_active()
+            && now.since(operation.since) < CATCH_UP_WITHIN
+    })
+}
+
+/// Whether an archive needs another base. `image` is the one that the database runs.
+///
+/// A base follows each scheduled dump. Backups on request make none in quick succession, because bases expire only by age.
+#[must_use]
+pub fn is_base_due(
+    state: &State,
+    name: &str,
+    newest: Option<&Base>,
+    image: &str,
+    now: Timestamp,
+) -> bool {
+    let (Some(base), Some(schedule)) = (newest, state.backup_schedule()) else {
+        return true;
+    };
+    let age = now.since(base.begun);
+    let has_later_dump = recorded_backup(state, name).is_some_and(|dump| dump.at > base.begun);
+    base.image != image_id(image)
+        || (has_later_dump && age >= schedule.interval / 2)
+        || age >= schedule.interval.saturating_mul(2)
+}
+
+impl BackupSchedule {
+    /// The note about the backups of this name.
+    #[must_use]
+    pub fn wal_of(&self, name: &str) -> Option<&WalStatus> {
+        self.wal.iter().find(|status| status.volume == name)
+    }
+
+    /// The same, which is added if it is missing.
+    pub fn wal_entry(&mut self, name: &str, now: Timestamp) -> &mut WalStatus {
+        let known = self.wal.iter().position(|status| status.volume == name);
+        let index = known.unwrap_or_else(|| {
+            self.wal.push(WalStatus::new(name, now));
+            self.wal.len() - 1
+        });
+        &mut self.wal[index]
+    }
+
+    /// Records what is left of a volume that has lost its mark.
+    pub fn observe_unmarked(&mut self, name: &str, catalog: &Catalog) {
+        self.wal.retain_mut(|status| {
+            if status.volume == name {
+                status.ranges = catalog.shown_ranges();
+                status.keep_images(catalog);
+            }
+            status.volume != name || !status.ranges.is_empty()
+        });
+    }
+}
+
+impl WalStatus {
+    /// The note about a volume that was just marked.
+    #[must_use]
+    pub fn new(volume: &str, now: Timestamp) -> Self {
+        Self {
+            volume: volume.to_owned(),
+            caught_up_at: now,
+            ..Self::default()
+        }
+    }
+
+    /// Records that the archive reaches a later cursor.
+    pub fn advance(&mut self, cursor: WalCursor) {
+        if let Some(range) = self.ranges.last_mut().filter(|_| self.has_base) {
+            range.to = range.to.max(cursor.time);
+        }
+        self.cursor = Some(cursor);
+    }
+
+    /// Ends the archive. The next check begins another one.
+    pub fn close(&mut self, gap: Option<&str>, now: Timestamp) {
+        self.has_base = false;
+        if let Some((cursor, reason)) = self.cursor.take().zip(gap) {
+            self.note_gap(cursor.time, reason, now);
+        }
+    }
+
+    /// Compares the destination with `cursor`, which is from before the listing.
+    pub fn observe(&mut self, catalog: &Catalog, cursor: &WalCursor, now: Timestamp) {
+        let Some(present) = self
+            .cursor
+            .clone()
+            .filter(|present| present.archive == cursor.archive)
+        else {
+            return;
+        };
+        let had_base = std::mem::replace(&mut self.has_base, catalog.newest_base(cursor).is_some());
+        let lost_base = (had_base && !self.has_base).then_some(cursor.time);
+        if let Some(after) = catalog.gap_in(cursor).or(lost_base)
+            && (after > self.gap_after || lost_base.is_some())
+        {
+            let reason = "the destination lacks a piece or a base, or a failover has discarded the end of the base";
+            self.note_gap(after, reason, now);
+        }
+        self.ranges = catalog.shown_ranges();
+        self.keep_images(catalog);
+        self.advance(present);
+    }
+
+    fn keep_images(&mut self, catalog: &Catalog) {
+        let needed = catalog.images();
+        self.images.retain(|spec| {
+            spec.container()
+                .is_some_and(|container| needed.contains(&image_id(&container.image)))
+        });
+    }
+
+    /// Whether users and the next leader should learn of the difference at once.
+    #[must_use]
+    pub fn is_news_since(&self, noted: &Self) -> bool {
+        let essence = |status: &Self| {
+            let cursor = status.cursor.as_ref();
+            (
+                cursor.map(|cursor| (cursor.archive.clone(), cursor.timeline)),
+                Vec::from_iter(status.ranges.iter().map(|range| range.from)),
+                (
+                    status.has_base,
+                    status.failure.is_some(),
+                    status.images.len(),
+                ),
+                (status.base_failure.clone(), status.gap.clone()),
+            )
+        };
+        essence(self) != essence(noted)
+    }
+
+    fn note_gap(&mut self, after: Timestamp, reason: &str, now: Timestamp) {
+        (self.gap, self.gap_after) = (Some(WalProblem::new(reason, now)), after);
+    }
+}
+
+impl WalProblem {
+    /// Cuts a reason that is too long for the log.
+    #[must_use]
+    pub fn new(reason: &str, at: Timestamp) -> Self {
+        let reason = cut(reason.replace(char::is_control, " "), MAX_REASON_BYTES);
+        Self { at, reason }
+    }
+}

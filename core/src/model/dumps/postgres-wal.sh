@@ -1,0 +1,102 @@
+# shellcheck shell=sh disable=SC2154 # It shares variables with postgres.sh, and the manager sets others.
+# Follows postgres.sh, for continuous backups. `core/src/data/wal/mod.rs` has the design.
+#
+# probe       prints where the WAL ends, for `Probe`
+# describe    prints what a replay must know, and the unlogged tables
+# base        prints a base
+# replayed    checks the result of postgres-replay.sh, and prints the unlogged tables
+# replay-dump prints its dump
+# Users may drop the database `postgres`. CREATE DATABASE waits 5 s for sessions in its template, and these are brief.
+export PGDATABASE=template1 PGAPPNAME=swarmlet-backup
+
+# The time comes before the position, so every commit that was acknowledged by then is before that position. With
+# synchronous_commit=off, the WAL writer may need three rounds for one.
+print_position() {
+    sql <<'SQL'
+SELECT pg_is_in_recovery() AS is_standby, current_setting('server_version_num')::int < 130000 AS is_old \gset
+\if :is_standby
+    \echo obstacle this server is a standby: mark the volume of its primary
+    \quit
+\elif :is_old
+    \echo obstacle they need PostgreSQL 13 or later: upgrade it, or write x-backup: postgres
+    \quit
+\endif
+SELECT 'obstacle wal_level is minimal: set it to replica' WHERE current_setting('wal_level') = 'minimal'
+UNION ALL SELECT 'obstacle WAL pages must have 8 kB' WHERE current_setting('wal_block_size') <> '8192'
+UNION ALL SELECT format('obstacle tablespace %I is outside the base: drop it, or write x-backup: postgres', spcname)
+    FROM pg_tablespace WHERE spcname !~ '^pg_'
+UNION ALL SELECT CASE source WHEN 'default' THEN 'keep' ELSE 'obstacle wal_keep_size is 0: remove that setting' END
+    FROM pg_settings WHERE name = 'wal_keep_size' AND setting = '0';
+SELECT clock_timestamp() AS asked, pg_current_wal_insert_lsn() AS inserted \gset
+SELECT pg_current_wal_flush_lsn() AS flushed, left(pg_walfile_name(pg_current_wal_flush_lsn()), 8) AS timeline \gset
+SELECT 'complete ' || floor(extract(epoch FROM :'asked'::timestamptz) * 1000)::int8
+    - CASE WHEN :'inserted'::pg_lsn - :'flushed' > 40 THEN 3 * setting::int ELSE 0 END FROM pg_settings WHERE name = 'wal_writer_delay'
+UNION ALL SELECT 'read ' || ceil(extract(epoch FROM clock_timestamp()) * 1000)::int8
+UNION ALL SELECT 'flushed ' || :'flushed'::pg_lsn - '0/0'
+UNION ALL SELECT 'timeline ' || :'timeline'
+UNION ALL SELECT 'system ' || system_identifier FROM pg_control_system()
+UNION ALL SELECT 'segment ' || setting FROM pg_settings WHERE name = 'wal_segment_size'
+UNION ALL SELECT 'directory ' || current_setting('data_directory') || '/pg_wal'
+UNION ALL SELECT 'file ' || name FROM pg_ls_dir('pg_wal') AS name WHERE name ~ '^[0-9A-F]{24}$'
+UNION ALL SELECT format('ancestor %s %s', line[1], line[2]::pg_lsn - '0/0') FROM
+    regexp_matches(pg_read_file('pg_wal/' || :'timeline' || '.history', 0, 1 << 20, true), '^(\d+)\s+(\S+)', 'gn') AS line;
+SQL
+}
+
+# The WAL must wait for the leader, but never fill the disk.
+keep_wal() {
+    free=$(df -Pk "$(printf '%s\n' "$position" | sed -n 's/^directory //p')/" | { read -r _ && read -r _ _ _ free _ && echo "$free"; })
+    size=$((free / 10240))
+    size=$((size > 1024 ? 1024 : size < 64 ? 64 : size))
+    sql -c "ALTER SYSTEM SET wal_keep_size = '${size}MB'" -c 'SELECT pg_reload_conf()' >/dev/null
+}
+
+probe() {
+    position=$(print_position)
+    obstacle=$(printf '%s\n' "$position" | sed -n 's/^obstacle //p')
+    [ -z "$obstacle" ] || fail "continuous backups do not work with this database: $obstacle"
+    if printf '%s\n' "$position" | grep -x keep >/dev/null; then keep_wal; fi
+    printf '%s\n' "$position"
+}
+
+in_each_database() {
+    names=$(sql -c "SELECT datname FROM pg_database WHERE datallowconn AND datconnlimit <> -2 AND datname !~ '\\n'")
+    printf '%s\n' "$names" | while IFS= read -r name; do
+        printf '%s\n' "$1" | PGDATABASE=$name sql
+    done
+}
+
+print_unlogged() {
+    in_each_database "SELECT format('unlogged %I.%s', current_database(), oid::regclass) FROM pg_class
+        WHERE relpersistence = 'u' AND relkind = 'r' ORDER BY 1 LIMIT 21"
+}
+
+# Other settings could make a replay archive, wait or connect. These two decide how its dump reads.
+describe() {
+    sql -c "SELECT format('setting %s = %L', name, setting) FROM pg_settings WHERE name IN ('shared_preload_libraries', 'lc_monetary')
+        UNION ALL SELECT 'user ' || current_user
+        UNION ALL SELECT 'size ' || sum(pg_database_size(oid)) FROM pg_database"
+    printf 'stamp %s\n' "$(stamp POSTGRES_PASSWORD "$PGUSER:$password")"
+    print_unlogged
+}
+
+# A prepared transaction would block the dump. DROP DATABASE hides its database long before it commits.
+check_replay() {
+    [ "$(sql -c "SELECT pg_last_wal_replay_lsn() >= '$stop_end'")" = t ] || fail "the replay has ended before $stop_end"
+    sql -c "UPDATE pg_database SET datconnlimit = -1
+        WHERE datconnlimit = -2 AND pg_stat_file(format('base/%s/pg_filenode.map', oid), true) IS DISTINCT FROM NULL"
+    in_each_database "SELECT format('ROLLBACK PREPARED %L', gid) FROM pg_prepared_xacts WHERE database = current_database() \\gexec"
+    echo replayed
+    print_unlogged
+}
+
+case $1 in
+probe) probe ;;
+describe) describe ;;
+base) pg_basebackup --no-password --pgdata - --format tar --wal-method none --checkpoint fast --no-manifest --label swarmlet ;;
+replayed) check_replay ;;
+replay-dump)
+    pg_dumpall --no-password --clean --if-exists
+    printf '%s\n' "$stamp"
+    ;;
+esac

@@ -1,0 +1,107 @@
+//! Continuous backups that lag, have a gap or lack a base, and restores that could not use all of one.
+
+use std::time::Duration;
+
+use super::Finding;
+use super::FindingLevel::{self, Warning};
+use crate::model::{Timestamp, WalProblem, WalStatus};
+use crate::state::State;
+use crate::wal::{self, NOTE_EVERY};
+
+const BACKUPS: &str = "backups";
+const LAG: &str = "wal-lag";
+
+/// A failover and an election take less.
+const LAG_AFTER: Duration = Duration::from_secs(45);
+
+/// Nothing repairs a gap or a restore, so their findings end by themselves.
+const SHOWN_FOR: Duration = Duration::from_secs(24 * 3600);
+
+pub(super) fn find(state: &State, now: Timestamp) -> Vec<Finding> {
+    let (archived, mut found) = (wal::archived(state), Vec::new());
+    let is_recent = |problem: &&WalProblem| now.since(problem.at) < SHOWN_FOR;
+    for status in state
+        .backup_schedule()
+        .into_iter()
+        .flat_map(|schedule| &schedule.wal)
+    {
+        let (name, subject) = (&status.volume, &format!("volume {}", status.volume));
+        found.extend(status.shortfall.as_ref().filter(is_recent).map(|shortfall| {
+            let remedy = format!(
+                "if you can repair the cause, get the missing rows with `swarmlet volume export {name} --at TIME >FILE`; this \
+                 warning ends after a day"
+            );
+            let finding = Warning.of(BACKUPS, &shortfall.reason, &remedy);
+            finding.posted("restore-outdated", subject, Some(now)).numbered(shortfall.at)
+        }));
+        if !archived.contains(name) {
+            continue;
+        }
+        found.push(progress(status, now));
+        found.extend(status.base_failure.as_ref().map(|failure| {
+            let text = format!(
+                "the continuous backup of volume {name} cannot make a base: {}",
+                failure.reason
+            );
+            let finding = Warning.of(
+                BACKUPS,
+                text,
+                "fix the cause; the leader retries automatically",
+            );
+            finding.posted(
+                "wal-base-failed",
+                subject,
+                Some(failure.at.after(LAG_AFTER)),
+            )
+        }));
+        found.extend(status.gap.as_ref().filter(is_recent).map(|gap| {
+            let text = format!(
+                "the continuous backup of volume {name} has a gap after {}: {}",
+                status.gap_after, gap.reason
+            );
+            let remedy = match status.ranges.last().filter(|_| status.has_base) {
+                Some(range) => format!(
+                    "times from {} on can be restored again; this warning ends after a day",
+                    range.from
+                ),
+                None => {
+                    "later times can be restored once the leader has made a new base".to_owned()
+                }
+            };
+            Warning
+                .of(BACKUPS, text, &remedy)
+                .posted("wal-gap", subject, Some(now))
+                .numbered(gap.at)
+        }));
+    }
+    found
+}
+
+fn progress(status: &WalStatus, now: Timestamp) -> Finding {
+    let (name, since) = (&status.volume, status.caught_up_at);
+    // A failure is noted at once, and progress only now and then.
+    let limit = if status.failure.is_some() {
+        LAG_AFTER
+    } else {
+        LAG_AFTER + NOTE_EVERY
+    };
+    if now.since(since) > limit {
+        let reason = status.failure.as_ref().map_or(
+            "the destination is too slow, or does not answer",
+            |failure| &failure.reason,
+        );
+        let text = format!("the WAL of volume {name} is not archived since {since}: {reason}");
+        let remedy = "fix the cause; the leader catches up for as long as the database keeps its WAL (wal_keep_size)";
+        return Warning
+            .of(BACKUPS, text, remedy)
+            .posted(LAG, &format!("volume {name}"), Some(now));
+    }
+    let text = match status.ranges.first().zip(status.ranges.last()) {
+        Some((first, last)) => format!(
+            "volume {name} can go back to times from {} to {}",
+            first.from, last.to
+        ),
+        None => format!("the continuous backup of volume {name} has no base yet"),
+    };
+    FindingLevel::Ok.of(BACKUPS, text, "")
+}
