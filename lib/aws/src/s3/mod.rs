@@ -34,15 +34,15 @@ const MAX_PAGES: usize = 1000;
 
 impl Bucket {
     /// All objects whose keys begin with `prefix`, without the prefix.
-    pub(crate) async fn list(&self, prefix: &str) -> Result<Vec<Entry>> {
-        let (mut entries, mut token) = (Vec::new(), None::<String>);
+    pub(crate) async fn list(&self, prefix: &str, mut skipped: Option<&str>) -> Result<Vec<Entry>> {
+        let (mut entries, mut next) = (Vec::<Entry>::new(), None::<(&str, String)>);
         for _ in 0..MAX_PAGES {
             let mut call = Call::new(Method::GET, "", "s3:ListBucket")
                 .with("list-type", "2")
                 .with("encoding-type", "url")
                 .with("prefix", prefix);
-            if let Some(token) = &token {
-                call = call.with("continuation-token", token);
+            if let Some((parameter, value)) = &next {
+                call = call.with(parameter, value);
             }
             let page = Xml::parse(self.send(&call).await?.body())?;
             // Another kind of server may answer 200 to everything, which must not look like an empty bucket.
@@ -59,7 +59,14 @@ impl Bucket {
             if !is_truncated {
                 return Ok(entries);
             }
-            token = Some(page.one("NextContinuationToken")?);
+            let folder = entries.last().and_then(|entry| entry.name.split_once('/'));
+            next = Some(
+                match skipped.take_if(|name| folder.is_some_and(|(own, _)| own == *name)) {
+                    // This character follows the slash.
+                    Some(name) => ("start-after", format!("{prefix}{name}0")),
+                    None => ("continuation-token", page.one("NextContinuationToken")?),
+                },
+            );
         }
         Err(AwsError::malformed("end of the list of objects"))
     }

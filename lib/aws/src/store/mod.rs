@@ -154,6 +154,15 @@ impl Store {
 
     /// Everything below a directory or a prefix, sorted by name.
     pub async fn list(&self, location: &Location) -> Result<Vec<Entry>, StoreError> {
+        self.list_skipping(location, None).await
+    }
+
+    /// As [`list`](Self::list), but a bucket may leave out most of one large folder.
+    async fn list_skipping(
+        &self,
+        location: &Location,
+        folder: Option<&str>,
+    ) -> Result<Vec<Entry>, StoreError> {
         let mut entries = match location {
             Location::Path(path) => files::list(path)
                 .await
@@ -161,7 +170,7 @@ impl Store {
             Location::Bucket { bucket, key } => {
                 let failed = |error| StoreError::of_bucket("list", location, &error);
                 let bucket = self.bucket(bucket).map_err(failed)?;
-                bucket.list(&prefix(key)).await.map_err(failed)?
+                bucket.list(&prefix(key), folder).await.map_err(failed)?
             }
         };
         entries.sort();
@@ -184,7 +193,10 @@ impl Store {
 
     /// The backup sets below a prefix, oldest first.
     pub async fn sets(&self, location: &Location) -> Result<Vec<BackupSet>, StoreError> {
-        let mut sets = backup_sets::sets(location, &self.list(location).await?);
+        let entries = self
+            .list_skipping(location, Some(swarmlet_core::wal::FOLDER))
+            .await?;
+        let mut sets = backup_sets::sets(location, &entries);
         // The listing of one set does not show its bases.
         if let Some(set) = sets.iter_mut().find(|set| set.location == *location) {
             let mut bases = Vec::new();

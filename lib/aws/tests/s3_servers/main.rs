@@ -67,6 +67,27 @@ async fn seaweedfs_stores_lists_and_removes_sets() {
         .into_iter()
         .map(|entry| entry.name);
     assert!(names.eq((0..1005).map(|number| format!("{number:04} +"))));
+
+    // The sets on both sides of a large archive of WAL.
+    for number in 0..1005 {
+        write(
+            &store,
+            &at(&format!("s3://shop/prod/wal/c/data/{number}")),
+            b"",
+        )
+        .await;
+    }
+    for cluster in ["a", "wal1"] {
+        write(
+            &store,
+            &at(&format!(
+                "s3://shop/prod/{cluster}/20261226T031500Z/scheduled"
+            )),
+            b"",
+        )
+        .await;
+    }
+    assert_eq!(store.sets(&at("s3://shop/prod")).await.unwrap().len(), 2);
 }
 
 async fn exercise(store: &Store) {
