@@ -183,7 +183,8 @@ fn describe(backup: &Backup) -> v1::RestoreClusterResponse {
         changes.push(match returning.iter().find(|(saved, _)| saved == name) {
             Some((_, time)) => {
                 let other = backup.manual.get(name).map(|it| format!("; {it}")).unwrap_or_default();
-                format!("restore volume {name} from its backup of {time}, unless {host} reconnects{other}")
+                let wal = if swarmlet_core::wal::status(state, name).is_some() { " and its later WAL" } else { "" };
+                format!("restore volume {name} from its backup of {time}{wal}, unless {host} reconnects{other}")
             }
             None => {
                 let why = backup.manual.get(name);

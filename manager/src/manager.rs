@@ -270,6 +270,7 @@ impl Manager {
         tasks.spawn(inner.images().keep());
         tasks.spawn(inner.images().bring_back());
         tasks.spawn(inner.volumes.clone().run_errands());
+        tasks.spawn(inner.volumes.clone().run_archivers());
         tasks.spawn(scheduled::run(
             inner.raft.clone(),
             inner.volumes.clone(),

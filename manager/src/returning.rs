@@ -3,6 +3,7 @@
 //! The list is in the state, and the key follows from the state. Any later leader can therefore continue.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -21,7 +22,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::leader::leads;
 use crate::raft::Raft;
-use crate::volumes::{VolumeRestore, Volumes, open_stored};
+use crate::volumes::{Latest, VolumeError, VolumeRestore, Volumes, open_stored};
 use crate::{clock, cluster_backup, notifier, propose};
 
 const ROUND: Duration = Duration::from_millis(500);
@@ -37,7 +38,11 @@ const PRIMARY_WITHIN: Duration = Duration::from_secs(300);
 
 /// The last failure for each volume, on this manager.
 #[derive(Clone, Default)]
-pub(crate) struct Failures(Arc<Mutex<BTreeMap<String, Failure>>>);
+pub(crate) struct Failures {
+    by_volume: Arc<Mutex<BTreeMap<String, Failure>>>,
+    /// The volume that is being fetched. It is pending until the state also says whether it lacks later writes.
+    fetched: Arc<Mutex<Option<String>>>,
+}
 
 struct Failure {
     reason: String,
@@ -76,9 +81,14 @@ impl Failures {
             Some(failure) => Some(failure.reason.clone()),
             None => lacks_primary(state, name, &failures),
         };
-        volumes
-            .map(|lost| (lost.name.clone(), reason(&lost.name).unwrap_or_default()))
-            .collect()
+        let fetched = self.fetched().clone().map(|name| (name, String::new()));
+        let listed =
+            volumes.map(|lost| (lost.name.clone(), reason(&lost.name).unwrap_or_default()));
+        fetched.into_iter().chain(listed).collect()
+    }
+
+    fn fetched(&self) -> MutexGuard<'_, Option<String>> {
+        self.fetched.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The pending volumes that only wait for further hosts, with the number of those.
@@ -137,7 +147,10 @@ impl Failures {
     }
 
     fn current(&self, state: &State) -> MutexGuard<'_, BTreeMap<String, Failure>> {
-        let mut failures = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut failures = self
+            .by_volume
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
         failures.retain(|_, it| it.circumstances == circumstances(state));
         failures
     }
@@ -154,14 +167,21 @@ fn lacks_primary(
     let emptied_at = members.records().map(|volume| volume.created_at).max()?;
     let is_overdue =
         members.certainly_incomplete().is_some() && clock::now().since(emptied_at) > PRIMARY_WITHIN;
+    let is_off = members.service.spec.mode.replicas() == Some(0);
     let is_stuck = is_overdue
+        || (is_off && members.certainly_incomplete().is_some())
         || members
             .records()
             .any(|volume| failures.contains_key(&volume.name));
     let is_loading = primary::is_loading(state, members.service);
     let service = &members.service.spec.name;
+    let advice = if is_off {
+        ": it has 0 replicas, so scale it up"
+    } else {
+        ""
+    };
     (is_stuck && !is_loading)
-        .then(|| format!("its dump is loaded when service {service} has a healthy primary"))
+        .then(|| format!("its dump is loaded when service {service} has a healthy primary{advice}"))
 }
 
 impl Fetcher {
@@ -210,8 +230,10 @@ impl Fetcher {
                 }
             }
             Some(NextReturn::Restore(lost)) => {
+                *self.failures.fetched() = Some(lost.name.clone());
                 self.report(&state, lost, self.fetch(&state, lost).await)
-                    .await
+                    .await;
+                *self.failures.fetched() = None;
             }
             Some(NextReturn::Empty(lost)) => {
                 self.report(&state, lost, self.start_empty(&state, lost).await)
@@ -261,20 +283,42 @@ impl Fetcher {
         let saved = history
             .of_present_data()
             .ok_or("the backup of the volume's current data no longer exists")?;
-        let opened = open_stored(&store, &saved.location, &key)
-            .await
-            .map_err(text)?;
-        // S3 may have been slow, and another restore may have given the volume to a node meanwhile.
-        let now = self.raft.state();
-        if !next_return(&now).any(|next| next == NextReturn::Restore(lost)) {
-            return Ok(());
-        }
         let request = VolumeRestore {
             is_automatic: true,
             ..VolumeRestore::of(&lost.name)
         };
-        let done = self.volumes.restore_opened(&request, opened);
-        let done = done.await.map_err(text)?;
+        let is_obsolete = AtomicBool::new(false);
+        let restore = |opened| async {
+            // S3 may have been slow, and another restore may have given the volume to a node meanwhile.
+            if !next_return(&self.raft.state()).any(|next| next == NextReturn::Restore(lost)) {
+                is_obsolete.store(true, Relaxed);
+                return Err(VolumeError::Failed(
+                    "another restore has brought the volume back".to_owned(),
+                ));
+            }
+            self.volumes.restore_opened(&request, opened).await
+        };
+        let restored = async {
+            match self
+                .volumes
+                .restore_latest(&lost.name, (&prefix, &key), Some(saved), restore)
+                .await?
+            {
+                Latest::Restored(done) => Ok(done),
+                Latest::Dump(reasons) => {
+                    let mut done =
+                        restore(open_stored(&store, &saved.location, &key).await?).await?;
+                    self.volumes
+                        .note_shortfall(&lost.name, saved.set, &reasons, &mut done)
+                        .await;
+                    Ok::<_, VolumeError>(done)
+                }
+            }
+        };
+        let done = match Box::pin(restored).await {
+            Err(_) if is_obsolete.load(Relaxed) => return Ok(()),
+            done => done.map_err(text)?,
+        };
         tracing::warn!("{}", done.summary);
         for warning in done.warnings {
             tracing::warn!(volume = lost.name, "{warning}");

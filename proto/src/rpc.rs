@@ -192,6 +192,7 @@ pub static RPCS: &[Rpc] = &[
     row("VolumeData/Relocate",              Managers,         Admin,  Changes, AnyManager),
     row("VolumeData/Restore",               Managers,         Admin,  Changes, AnyManager),
     row("VolumeData/Retrieve",              Managers,         Admin,  Changes, AnyManager),
+    row("VolumeData/Rewind",                Managers,         Admin,  Changes, AnyManager),
     row("VolumeData/ProposeOperation",      Managers,         Admin,  Changes, LeaderDirectly),
     row("Restores/ProposeRestore",          Managers,         Closed, Changes, LeaderDirectly),
 

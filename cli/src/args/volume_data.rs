@@ -6,6 +6,7 @@ use std::time::Duration;
 use clap::builder::{NonEmptyStringValueParser, PathBufValueParser, TypedValueParser};
 use clap::{Args, Subcommand};
 use swarmlet_core::model::Location;
+use swarmlet_core::wal::Target;
 
 use super::WaitFlags;
 use crate::values::duration;
@@ -83,9 +84,24 @@ pub(crate) struct SavedVolume {
     /// `cluster backups ls` lists the backup sets.
     #[arg(long, value_name = "SET", help_heading = "The backup")]
     pub(crate) set: Option<String>,
+    /// Use the state at this time, such as 10m, 2026-11-23T12:00:00Z or latest
+    ///
+    /// It needs `x-backup: postgres-continuous`. 10m means 10 minutes ago. The default time zone is UTC.
+    #[arg(long, value_name = "TIME", value_parser = target, conflicts_with = "set", help_heading = "The backup")]
+    pub(crate) at: Option<Target>,
     /// File that contains the backup key, for a backup of another cluster
     #[arg(long, value_name = "PATH", help_heading = "The backup")]
     pub(crate) key_file: Option<PathBuf>,
+}
+
+fn target(text: &str) -> Result<Target, String> {
+    if text == "latest" {
+        return Ok(Target::Latest);
+    }
+    let nanoseconds = crate::values::moment(text).map_err(|error| format!("{error}, or latest"))?;
+    Ok(Target::Time(swarmlet_core::model::Timestamp(
+        nanoseconds / 1_000_000,
+    )))
 }
 
 /// How a backup becomes the files of a volume.

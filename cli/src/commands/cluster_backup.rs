@@ -168,6 +168,7 @@ pub(crate) async fn restore(
     if is_member {
         backup_images::restore(&file, client).await?;
     }
+    let began = swarmlet_proto::clock::now();
     let answer = send(request).await?;
     let backup = origin(&answer);
     match &answer.host {
@@ -197,9 +198,25 @@ pub(crate) async fn restore(
     }
     backup_images::wait_for_return(client).await?;
     wait_for_volumes(answer.volumes, client).await?;
+    check_latest(began, client).await?;
     if answer.host.is_none() {
         guards::wait_for_nodes(v1::GuardScope::default(), &WaitFlags::default(), client).await?;
     }
+    Ok(())
+}
+
+/// Fails if a database has come back in an earlier state than its last one.
+async fn check_latest(began: Timestamp, client: &Client) -> Result<()> {
+    let schedule = repeat(async || super::backup_schedule::inspect(client).await).await?;
+    let notes = schedule.into_iter().flat_map(|(schedule, _)| schedule.wal);
+    let shortfalls =
+        notes.filter_map(|status| status.shortfall.filter(|shortfall| shortfall.at >= began));
+    let reasons = Vec::from_iter(shortfalls.map(|shortfall| shortfall.reason));
+    ensure!(
+        reasons.is_empty(),
+        "the cluster is restored and serves, but {}; see `swarmlet doctor`",
+        reasons.join("; ")
+    );
     Ok(())
 }
 

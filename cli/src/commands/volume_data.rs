@@ -109,7 +109,12 @@ pub(super) async fn run(command: VolumeDataCommand, client: &Client) -> Result<(
         print(&format!("The backup is {}\n", done.location))?;
         backup_key::tell_once(client).await;
     }
-    wait(&done.services, flags, client).await
+    wait(&done.services, flags, client).await?;
+    ensure!(
+        !done.is_outdated,
+        "the volume is restored, but not in its latest state: see `swarmlet doctor`"
+    );
+    Ok(())
 }
 
 async fn after_interruption(args: &VolumeRestoreArgs, client: &Client) -> &'static str {

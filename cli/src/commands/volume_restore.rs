@@ -8,8 +8,10 @@ use anyhow::{Context, Result, anyhow, bail, ensure};
 use swarmlet_core::backup_sets::names_object;
 use swarmlet_core::model::{Location, OperationKind};
 use swarmlet_core::operations::loader::retry_command;
+use swarmlet_core::wal::Target;
 use swarmlet_proto::bulk::{self, Link, Outlet};
 use swarmlet_proto::v1;
+use swarmlet_proto::v1::restore_volume_request::At;
 use tokio::io::{AsyncRead, AsyncReadExt};
 
 use super::backup_file::BackupFile;
@@ -22,6 +24,10 @@ pub(super) async fn restore(args: &VolumeRestoreArgs, client: &Client) -> Result
     ensure!(
         args.from.is_none() || !args.saved.location.as_ref().is_some_and(is_single),
         "--from chooses among stored backups, but the command also names one backup: remove one of the two"
+    );
+    ensure!(
+        args.path.is_none() || args.saved.at.is_none(),
+        "--at restores a whole database: remove --path; for single tables, use `swarmlet volume export --at`"
     );
     let request = v1::RestoreVolumeRequest {
         path: args
@@ -83,6 +89,14 @@ fn request(saved: &SavedVolume) -> Result<v1::RestoreVolumeRequest> {
         "--set cannot be combined with a local path: for the cluster's own backups, remove the path; otherwise remove \
          --set, and specify the backup file, as in DIRECTORY/20261226T031500Z/volumes/VOLUME.backup"
     );
+    ensure!(
+        saved.at.is_none()
+            || saved
+                .location
+                .as_ref()
+                .is_none_or(|given| given.is_bucket() && !names_object(given)),
+        "--at chooses a time in a continuous backup, but the command also names one backup: remove one of the two"
+    );
     let key = saved.key_file.as_ref().map(|path| {
         let key = crate::small_file::text(path);
         key.with_context(|| format!("cannot read the backup key from {}", path.display()))
@@ -92,6 +106,10 @@ fn request(saved: &SavedVolume) -> Result<v1::RestoreVolumeRequest> {
         location,
         set: saved.set.clone(),
         key: key.transpose()?,
+        at: saved.at.map(|target| match target {
+            Target::Latest => At::Latest(true),
+            Target::Time(time) => At::TimeMs(time.0),
+        }),
         can_choose: true,
         is_set_implied: saved.set.is_none(),
         ..v1::RestoreVolumeRequest::default()
@@ -168,7 +186,9 @@ async fn attempt(
         || request.is_rehearsal
         || request.set.is_some()
         || request.load_with.is_some();
-    let answer = if is_retrieval {
+    let answer = if request.at.is_some() {
+        call(client.volume_data().rewind(frames)).await?
+    } else if is_retrieval {
         call(client.volume_data().retrieve(frames)).await?
     } else if is_new {
         call(client.volume_data().recover(frames)).await?

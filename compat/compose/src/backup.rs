@@ -19,7 +19,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use swarmlet_core::backup_schedule::mark_warnings;
-use swarmlet_core::model::{BACKUP_LABEL, BackupMethod, Dump, LOAD_LABEL, MountKind};
+use swarmlet_core::model::{
+    BACKUP_LABEL, BackupMethod, CONTINUOUS_MARK, Dump, LOAD_LABEL, MountKind,
+};
 
 use crate::definitions::Kind;
 use crate::item::Item;
@@ -150,7 +152,7 @@ pub(crate) fn read(mount: &Listed<'_>, draft: &Draft<'_>) -> Vec<Mark> {
 /// Gives a service the labels for the marks of its mounts.
 pub(crate) fn label(marks: Vec<Mark>, draft: &mut Draft<'_>) {
     let mut sorted = Vec::from_iter(&marks);
-    sorted.sort_by_key(|mark| mark.method());
+    sorted.sort_by_key(|mark| (mark.method(), mark.value == CONTINUOUS_MARK));
     let winners = BTreeMap::from_iter(sorted.into_iter().map(|mark| (&mark.volume, mark)));
     for (volume, mark) in winners {
         let (labels, name) = (&mut draft.spec.labels, format!("{BACKUP_LABEL}{volume}"));
@@ -259,11 +261,15 @@ fn word(text: &str) -> Result<String, String> {
     match values::switch(text) {
         Ok(true) => Ok(BackupMethod::Files.to_string()),
         Ok(false) => Ok(NONE.to_owned()),
-        Err(_) if Dump::is_pair(text) || text == BackupMethod::Live.to_string() => {
+        Err(_)
+            if Dump::is_pair(text)
+                || text == CONTINUOUS_MARK
+                || text == BackupMethod::Live.to_string() =>
+        {
             Ok(text.to_owned())
         }
         Err(_) => Err(format!(
-            "invalid value {text:?}: expected true, false, live, postgres, mariadb, or the keys dump and load"
+            "invalid value {text:?}: expected true, false, live, postgres, postgres-continuous, mariadb, or the keys dump and load"
         )),
     }
 }

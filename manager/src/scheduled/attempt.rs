@@ -122,6 +122,10 @@ impl Attempt<'_> {
                 )
             })?;
         }
+        let expired = self.volumes.expire_wal(&self.store, &unverified).await;
+        expired.map_err(|error| {
+            format!("the new backup set is {state}, but old WAL could not be removed: {error}")
+        })?;
         let prefix = &self.schedule.destination;
         let swept = self
             .images

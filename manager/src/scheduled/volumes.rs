@@ -12,6 +12,7 @@ use swarmlet_core::operations::companions;
 use swarmlet_core::operations::live::{is_mounted, live_node, plan_live_backup};
 use swarmlet_core::operations::members::{MemberVolumes, dump_source};
 use swarmlet_core::state::State;
+use swarmlet_core::wal;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
@@ -162,7 +163,13 @@ impl Attempt<'_> {
             let rehearsal = async {
                 let key = cluster_backup::key(&self.raft.state())?;
                 let opened = open_stored(&self.store, &self.place_of(item), &key).await?;
-                self.volumes.restore_opened(&request, opened).await
+                let done = self.volumes.restore_opened(&request, opened).await?;
+                if wal::archived(&self.raft.state()).contains(name) {
+                    self.volumes
+                        .verify_wal(name, &self.schedule.destination)
+                        .await?;
+                }
+                Ok(done)
             };
             match self.limited(REHEARSAL_LIMIT, rehearsal).await {
                 Ok(done) => tracing::info!("{}", done.summary),

@@ -37,6 +37,9 @@ pub(super) const LOAD: &str = "load";
 pub(super) const SERVICE: &str = "service";
 pub(super) const LISTENER: &str = "listener";
 
+/// Only in memory: the dump comes from a replay of WAL.
+pub(super) const REPLAYED: &str = "replayed";
+
 /// What the headers and the padding of a tar archive add to each file.
 const TAR_BYTES_PER_FILE: u64 = 2048;
 
@@ -194,29 +197,9 @@ impl Volumes {
             stall_ms: u64::try_from(stall.as_millis()).unwrap_or(u64::MAX),
             ..program(task, name, source.script)
         };
-        let mut all = BTreeMap::from([
-            (DUMP.to_owned(), dump.command.clone()),
-            (SERVICE.to_owned(), task.service_name.clone()),
-        ]);
-        let mut warnings = Vec::new();
+        let (mut all, warnings) = dump_labels(state, task, name, &mut node).await?;
+        all.insert(DUMP.to_owned(), dump.command.clone());
         all.extend(dump.load.clone().map(|load| (LOAD.to_owned(), load)));
-        if state
-            .node(&home)
-            .is_some_and(|it| schema::can_load(state, it))
-        {
-            let observe = Kind::Observe(program.task_id.clone());
-            let seen = node.ask(recorded(state, name, observe)).await?;
-            all.extend(labels(&seen));
-            // A restore through a primary replaces no directory.
-            warnings.extend(
-                mount_warning(name, &seen).filter(|_| MemberVolumes::of(state, name).is_none()),
-            );
-            // Otherwise the sockets may be those of other programs.
-            if !task.spec.has_sidecars() && task.spec.engine_network() != Some(EngineNetwork::Host)
-            {
-                all.insert(LISTENER.to_owned(), seen.listener.to_string());
-            }
-        }
         let header = header(state, sealed::Kind::Dump, &backup_name(state, name), all);
         node.send(recorded(state, name, Kind::Dump(program)))
             .await?;
@@ -318,6 +301,30 @@ impl Volumes {
         plan_backup(&self.raft.state(), name)?;
         Ok(copied.exists)
     }
+}
+
+/// What the load of a task's dump must know about its container and its volume, and the warnings about that volume.
+pub(super) async fn dump_labels(
+    state: &State,
+    task: &Task,
+    name: &str,
+    node: &mut NodeLink,
+) -> Result<(BTreeMap<String, String>, Vec<String>)> {
+    let mut all = BTreeMap::from([(SERVICE.to_owned(), task.service_name.clone())]);
+    let home = task.node.as_ref().and_then(|id| state.node(id));
+    if !home.is_some_and(|home| schema::can_load(state, home)) {
+        return Ok((all, Vec::new()));
+    }
+    let observe = Kind::Observe(program(task, name, "").task_id);
+    let seen = node.ask(recorded(state, name, observe)).await?;
+    all.extend(labels(&seen));
+    // Otherwise the sockets may be those of other programs.
+    if !task.spec.has_sidecars() && task.spec.engine_network() != Some(EngineNetwork::Host) {
+        all.insert(LISTENER.to_owned(), seen.listener.to_string());
+    }
+    // A restore through a primary replaces no directory.
+    let warning = mount_warning(name, &seen).filter(|_| MemberVolumes::of(state, name).is_none());
+    Ok((all, Vec::from_iter(warning)))
 }
 
 pub(super) fn labels(found: &v1::VolumeReply) -> BTreeMap<String, String> {

@@ -24,6 +24,7 @@ mod retrieval;
 mod safety_dump;
 mod service;
 mod stored;
+mod wal;
 mod work;
 
 use std::collections::BTreeMap;
@@ -47,6 +48,7 @@ pub(crate) use differences::open_stored;
 pub use moving::VolumeMove;
 pub(crate) use opened::lacks_load;
 pub use restore::VolumeRestore;
+pub(crate) use wal::Latest;
 
 use crate::bulk::BulkService;
 use crate::control::resolve;
@@ -109,6 +111,8 @@ pub struct VolumeDone {
     pub location: String,
     /// What the user should look at, such as the error output of a command.
     pub warnings: Vec<String>,
+    /// Whether lost data is back in an earlier state than its last one. A warning has the reason.
+    pub is_outdated: bool,
 }
 
 type Result<T> = std::result::Result<T, VolumeError>;

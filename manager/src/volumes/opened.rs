@@ -12,7 +12,7 @@ use swarmlet_core::operations::members::MemberVolumes;
 use swarmlet_core::state::State;
 use swarmlet_proto::v1;
 
-use super::backup::{DATA, LABEL, LOAD, SERVICE};
+use super::backup::{DATA, LABEL, LOAD, REPLAYED, SERVICE};
 use super::node::NodeLink;
 use super::{Result, blocking, failed};
 
@@ -39,7 +39,15 @@ impl Opened {
         let Some(header) = &self.header else {
             return "a tar archive".to_owned();
         };
+        if self.is_replayed() {
+            return format!("the state of {} at {} (UTC)", header.name, time(header));
+        }
         format!("the backup of {} from {}", header.name, time(header))
+    }
+
+    /// Whether its content is made only when it is read, from a base and WAL.
+    pub(super) fn is_replayed(&self) -> bool {
+        self.label(REPLAYED).is_some()
     }
 
     /// A tar archive has no time, and counts as older. The clocks of the cluster and of a host may differ a little.
@@ -69,9 +77,7 @@ pub(crate) fn lacks_load(state: &State, header: &Header) -> bool {
         let load = members
             .dump()
             .and_then(|dump| header.labels.get(LOAD).cloned().or(dump.load));
-        return header.kind != sealed::Kind::Dump
-            || load.as_deref() != Some(Dump::POSTGRES)
-            || members.service.spec.mode.replicas() == Some(0);
+        return header.kind != sealed::Kind::Dump || load.as_deref() != Some(Dump::POSTGRES);
     }
     let dumped_by = header.labels.get(SERVICE).map(String::as_str);
     let can_load = |loader: Loader| header.labels.contains_key(LOAD) || loader.command().is_some();

@@ -107,7 +107,7 @@ impl Volumes {
     ) -> Result<VolumeDone> {
         check_whole(&opened)?;
         let is_for_primary = is_for_primary(&*self.current().await, request, &opened);
-        if is_for_primary && request.load.is_none() {
+        if is_for_primary && request.load.is_none() && !opened.is_replayed() {
             opened = check_cluster_dump(opened).await?;
         }
         match &request.load {
@@ -240,7 +240,8 @@ impl Volumes {
             node.hostname.clone(),
         );
         let last = state.volume(name).and_then(|it| it.last_backup.as_ref());
-        let is_outdated = last.is_some_and(|it| opened.is_older_than(it.at));
+        let is_outdated =
+            last.is_some_and(|it| opened.is_older_than(it.at)) && !opened.is_replayed();
         let work = async {
             if let Some(loading) = &mut loading {
                 self.keep_passwords(loading, found, &mut opened).await;

@@ -7,11 +7,14 @@ use swarmlet_aws::store::Store;
 use swarmlet_core::backup_schedule::{planned, usual_place};
 use swarmlet_core::backup_sets::{self, Item};
 use swarmlet_core::command::Command;
-use swarmlet_core::model::{BackupMethod, Dump, Location};
+use swarmlet_core::losses::Request as LossRequest;
+use swarmlet_core::model::{BackupMethod, Dump, Location, Timestamp};
 use swarmlet_core::operations::live::{check_same_kind, is_mounted};
 use swarmlet_core::operations::members::{backup_name, backup_record};
+use swarmlet_core::wal::{self, Target};
 use swarmlet_proto::bulk::{self, Answer, Link};
 use swarmlet_proto::v1;
+use swarmlet_proto::v1::restore_volume_request::At;
 use swarmlet_proto::v1::volume_data_server::VolumeData;
 use swarmlet_proto::v1::volume_progress::Kind;
 use tonic::{Request, Response, Status, Streaming};
@@ -20,8 +23,8 @@ use super::differences::{check_whole, open_pair, open_stored};
 use super::opened::{Opened, open};
 use super::primary::ClientInput;
 use super::{
-    Result, VolumeBackup, VolumeDone, VolumeError, VolumeMove, VolumeRestore, Volumes, blocking,
-    failed,
+    Latest, Result, VolumeBackup, VolumeDone, VolumeError, VolumeMove, VolumeRestore, Volumes,
+    blocking, failed, losses,
 };
 
 type Call = Request<Streaming<v1::BulkFrame>>;
@@ -34,6 +37,7 @@ impl VolumeData for Volumes {
     type RecoverStream = Answer;
     type RelocateStream = Answer;
     type RetrieveStream = Answer;
+    type RewindStream = Answer;
     type BackUpLiveStream = Answer;
 
     async fn back_up(&self, call: Call) -> Answered<Answer> {
@@ -45,6 +49,10 @@ impl VolumeData for Volumes {
     }
 
     async fn retrieve(&self, call: Call) -> Answered<Answer> {
+        Ok(self.serve(call, restore))
+    }
+
+    async fn rewind(&self, call: Call) -> Answered<Answer> {
         Ok(self.serve(call, restore))
     }
 
@@ -71,7 +79,10 @@ impl VolumeData for Volumes {
             .transpose()?;
         let state = self.raft.state();
         let command = command.filter(|command| match command {
-            Command::BeginOperation(_) | Command::StepOperation(_) | Command::NoteBackup(_) => true,
+            Command::BeginOperation(_)
+            | Command::StepOperation(_)
+            | Command::NoteBackup(_)
+            | Command::SetBackupSchedule { .. } => true,
             Command::CreateService { spec, .. } => spec.task.is_loader(),
             Command::RemoveService { id } => {
                 state.service(id).is_none_or(|it| it.spec.task.is_loader())
@@ -242,7 +253,73 @@ async fn use_backup(
     volumes.restore_opened(&request, opened).await
 }
 
+/// Takes the state that the user has named. Without one, lost data gets its latest state.
 async fn restore_stored(
+    volumes: &Volumes,
+    key: &Key,
+    given: Location,
+    asked: &v1::RestoreVolumeRequest,
+) -> Result<VolumeDone> {
+    let consume = |opened| use_backup(volumes, asked, opened);
+    if let Some(at) = asked.at {
+        let target = match at {
+            At::TimeMs(time) => Target::Time(Timestamp(time)),
+            At::Latest(_) => Target::Latest,
+        };
+        return Box::pin(volumes.restore_at(asked, target, (&given, key), consume)).await;
+    }
+    let is_chosen = (asked.set.is_some() && !asked.is_set_implied)
+        || asked.from.is_some()
+        || backup_sets::names_object(&given);
+    if is_chosen || asked.is_export || asked.is_rehearsal || asked.path.is_some() {
+        return restore_saved(volumes, key, given, asked).await;
+    }
+    let (state, volume) = (volumes.current().await, &asked.name);
+    if wal::has_data(&state, volume) {
+        losses(
+            &state,
+            LossRequest::RestoreLatest {
+                volume,
+                backup_at: None,
+            },
+        )?;
+        return restore_saved(volumes, key, given, asked).await;
+    }
+    // Without sets, there may still be WAL.
+    let history = volumes
+        .history(&Store::from_environment(), &given, volume)
+        .await
+        .ok();
+    let dump = history
+        .as_ref()
+        .and_then(|history| history.of_present_data().or(history.all().next()));
+    match Box::pin(volumes.restore_latest(volume, (&given, key), dump, consume)).await? {
+        Latest::Restored(done) => Ok(done),
+        Latest::Dump(reasons) => match (
+            restore_saved(volumes, key, given, asked).await,
+            reasons.join("; "),
+        ) {
+            (Ok(mut done), _) => {
+                let time = dump.map(|dump| dump.set).unwrap_or_default();
+                volumes
+                    .note_shortfall(volume, time, &reasons, &mut done)
+                    .await;
+                Ok(done)
+            }
+            (Err(VolumeError::Unconfirmed(question)), why) if !why.is_empty() => {
+                Err(VolumeError::Unconfirmed(format!(
+                    "{question} Later writes are missing, because {why}."
+                )))
+            }
+            (Err(VolumeError::Failed(error)), why) if !why.is_empty() => {
+                Err(failed(format_args!("{why}; {error}")))
+            }
+            (Err(error), _) => Err(error),
+        },
+    }
+}
+
+async fn restore_saved(
     volumes: &Volumes,
     key: &Key,
     given: Location,
@@ -320,5 +397,6 @@ fn message(done: VolumeDone) -> v1::VolumeDone {
         location: done.location,
         warnings: done.warnings,
         services: done.services,
+        is_outdated: done.is_outdated,
     }
 }

@@ -21907,6 +21907,21 @@ pub struct RestoreVolumeRequest {
     /// `set` comes from a question, and not from the user's command.
     #[prost(bool, tag = "701")]
     pub is_set_implied: bool,
+    /// The state of a continuous backup.
+    #[prost(oneof = "restore_volume_request::At", tags = "702, 703")]
+    pub at: ::core::option::Option<restore_volume_request::At>,
+}
+/// Nested message and enum types in `RestoreVolumeRequest`.
+pub mod restore_volume_request {
+    /// The state of a continuous backup.
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Oneof)]
+    #[prost(skip_debug)]
+    pub enum At {
+        #[prost(uint64, tag = "702")]
+        TimeMs(u64),
+        #[prost(bool, tag = "703")]
+        Latest(bool),
+    }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct MoveVolumeRequest {
@@ -21978,6 +21993,9 @@ pub struct VolumeDone {
     pub services: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     #[prost(string, repeated, tag = "450")]
     pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Whether lost data is back in an earlier state than its last one. A warning has the reason.
+    #[prost(bool, tag = "700")]
+    pub is_outdated: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct OperationProposed {
@@ -22177,6 +22195,31 @@ pub mod volume_data_client {
                 .insert(GrpcMethod::new("swarmlet.v1.VolumeData", "Retrieve"));
             self.inner.streaming(req, path, codec).await
         }
+        /// `Restore` for a request that version 0.5 would misread: one with `at`.
+        pub async fn rewind(
+            &mut self,
+            request: impl tonic::IntoStreamingRequest<Message = super::BulkFrame>,
+        ) -> std::result::Result<
+            tonic::Response<tonic::codec::Streaming<super::BulkFrame>>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarmlet.v1.VolumeData/Rewind",
+            );
+            let mut req = request.into_streaming_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("swarmlet.v1.VolumeData", "Rewind"));
+            self.inner.streaming(req, path, codec).await
+        }
         /// `BackUp` without a stop of the tasks.
         pub async fn back_up_live(
             &mut self,
@@ -22311,6 +22354,17 @@ pub mod volume_data_server {
             &self,
             request: tonic::Request<tonic::Streaming<super::BulkFrame>>,
         ) -> std::result::Result<tonic::Response<Self::RetrieveStream>, tonic::Status>;
+        /// Server streaming response type for the Rewind method.
+        type RewindStream: tonic::codegen::tokio_stream::Stream<
+                Item = std::result::Result<super::BulkFrame, tonic::Status>,
+            >
+            + std::marker::Send
+            + 'static;
+        /// `Restore` for a request that version 0.5 would misread: one with `at`.
+        async fn rewind(
+            &self,
+            request: tonic::Request<tonic::Streaming<super::BulkFrame>>,
+        ) -> std::result::Result<tonic::Response<Self::RewindStream>, tonic::Status>;
         /// Server streaming response type for the BackUpLive method.
         type BackUpLiveStream: tonic::codegen::tokio_stream::Stream<
                 Item = std::result::Result<super::BulkFrame, tonic::Status>,
@@ -22581,6 +22635,50 @@ pub mod volume_data_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = RetrieveSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.streaming(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/swarmlet.v1.VolumeData/Rewind" => {
+                    #[allow(non_camel_case_types)]
+                    struct RewindSvc<T: VolumeData>(pub Arc<T>);
+                    impl<T: VolumeData> tonic::server::StreamingService<super::BulkFrame>
+                    for RewindSvc<T> {
+                        type Response = super::BulkFrame;
+                        type ResponseStream = T::RewindStream;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<tonic::Streaming<super::BulkFrame>>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as VolumeData>::rewind(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = RewindSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

@@ -136,7 +136,7 @@ fn with_object(rpc: &str, message: &[u8]) -> Option<(&'static str, String)> {
         "Control/AssessLosses" => assessed(read(message))?,
         "VolumeData/BackUp" | "VolumeData/BackUpLive" => ("volume backup", read_bulk::<v1::BackUpVolumeRequest>(message).name),
         "VolumeData/Relocate" => ("volume move", read_bulk::<v1::MoveVolumeRequest>(message).name),
-        "VolumeData/Restore" | "VolumeData/Recover" | "VolumeData/Retrieve" => match read_bulk::<v1::RestoreVolumeRequest>(message) {
+        "VolumeData/Restore" | "VolumeData/Recover" | "VolumeData/Retrieve" | "VolumeData/Rewind" => match read_bulk::<v1::RestoreVolumeRequest>(message) {
             request if request.is_export => ("volume export", request.name),
             request if request.is_rehearsal => ("volume verify", request.name),
             request => ("volume restore", request.name),

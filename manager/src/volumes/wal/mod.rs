@@ -1,0 +1,155 @@
+//! Continuous backups of PostgreSQL. `core/src/data/wal/mod.rs` has the design.
+//!
+//! The leader archives (`archiver.rs`, `bases.rs`). Any manager restores (`restore.rs`, `replay.rs`, `segments.rs`).
+
+mod archiver;
+mod bases;
+mod objects;
+mod replay;
+mod restore;
+mod scripts;
+mod segments;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use futures_util::{StreamExt, TryStreamExt, stream};
+use swarmlet_aws::store::Store;
+use swarmlet_core::backup_schedule::command;
+use swarmlet_core::backup_sets::Entry;
+use swarmlet_core::model::{BackupSchedule, Location};
+use swarmlet_core::wal::{self, Catalog, Object};
+use swarmlet_proto::beat;
+use tokio::time::sleep;
+use tokio_util::task::AbortOnDropHandle;
+
+pub(crate) use restore::Latest;
+
+use super::{Result, Volumes};
+use crate::leader::leads;
+
+/// Time between two looks at the marks.
+const ROUND: Duration = Duration::from_millis(500);
+
+/// The archivers, the sets and users all change the schedule.
+const NOTE_ATTEMPTS: u32 = 8;
+
+/// A day has 10,000 pieces, and each removal is a request.
+const REMOVALS_AT_ONCE: usize = 8;
+
+impl Volumes {
+    /// Archives the WAL of all marked volumes while this manager leads.
+    pub(crate) async fn run_archivers(self) {
+        let mut running = BTreeMap::new();
+        while self
+            .stop
+            .run_until_cancelled(beat::next(ROUND))
+            .await
+            .is_some()
+        {
+            let (state, mut before) = (self.raft.state(), std::mem::take(&mut running));
+            let Some(schedule) = state.backup_schedule().filter(|_| leads(&self.raft)) else {
+                continue;
+            };
+            for name in wal::archived(&state) {
+                let key = (
+                    name.clone(),
+                    schedule.destination.to_string(),
+                    schedule.since,
+                );
+                let known = before
+                    .remove(&key)
+                    .filter(|task: &AbortOnDropHandle<()>| !task.is_finished());
+                let task = known.unwrap_or_else(|| {
+                    let work = archiver::run(self.clone(), name, schedule.destination.clone());
+                    AbortOnDropHandle::new(tokio::spawn(work))
+                });
+                running.insert(key, task);
+            }
+        }
+    }
+
+    /// Removes the expired bases and pieces of all volumes but the `unverified` ones.
+    pub(crate) async fn expire_wal(
+        &self,
+        store: &Store,
+        unverified: &BTreeSet<String>,
+    ) -> Result<()> {
+        let state = self.raft.state();
+        let Some((schedule, cluster)) = state.backup_schedule().zip(state.cluster()) else {
+            return Ok(());
+        };
+        let all = wal::folder(&schedule.destination, cluster.id.as_str());
+        let archived = wal::archived(&state);
+        for name in schedule
+            .wal
+            .iter()
+            .map(|status| &status.volume)
+            .filter(|name| !unverified.contains(*name))
+        {
+            let folder = all.join(name);
+            let entries: Vec<Entry> = store.list(&folder).await?;
+            let mut catalog = Catalog::new(entries);
+            let expired = catalog.expired(wal::horizon(schedule, self.raft.now()));
+            let (markers, others) = expired
+                .iter()
+                .partition(|(_, object)| matches!(object, Object::Marker(_)));
+            for group in [markers, others] {
+                let group: Vec<&(wal::ArchiveId, Object)> = group;
+                let places = Vec::from_iter(
+                    group
+                        .into_iter()
+                        .map(|(archive, object)| folder.join(&archive.path(object))),
+                );
+                let removal = |place: Location| async move { store.delete(&place).await };
+                let removals = stream::iter(places)
+                    .map(removal)
+                    .buffer_unordered(REMOVALS_AT_ONCE);
+                removals.try_collect::<()>().await?;
+            }
+            for (archive, object) in &expired {
+                catalog.remove(*archive, object);
+            }
+            // An archiver lists its own objects after each set.
+            if !archived.contains(name) {
+                self.edit_schedule(&schedule.destination, |known| {
+                    known.observe_unmarked(name, &catalog)
+                })
+                .await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Changes the schedule from any manager, unless it has got another destination.
+    async fn edit_schedule(
+        &self,
+        destination: &Location,
+        edit: impl Fn(&mut BackupSchedule),
+    ) -> Result<()> {
+        let mut attempt = 1;
+        loop {
+            let state = self.raft.state();
+            let Some(known) = state
+                .backup_schedule()
+                .filter(|known| known.destination == *destination)
+            else {
+                return Ok(());
+            };
+            let mut schedule = known.clone();
+            edit(&mut schedule);
+            if schedule == *known {
+                return Ok(());
+            }
+            match self.commit(command(&state, Some(schedule))).await {
+                Err(_) if attempt < NOTE_ATTEMPTS => {
+                    sleep(Duration::from_millis(20) * attempt).await
+                }
+                result => return result,
+            }
+            attempt += 1;
+        }
+    }
+}

@@ -1,0 +1,156 @@
+//! Stores and opens the objects of one volume's archives. Each header names its object, so a foreign one is noticed.
+
+use std::collections::BTreeMap;
+use std::io::Write;
+use std::time::SystemTime;
+
+use swarmlet_archive::sealed::{self, Header, Key};
+use swarmlet_aws::store::{Blocking, Download, Store, StoreError};
+use swarmlet_core::model::Location;
+use swarmlet_core::wal::{self, ArchiveId, Catalog, Object};
+
+use crate::volumes::{Result, VolumeError, failed};
+
+/// The label with the object's path below the folder of its volume.
+const OBJECT: &str = "object";
+
+/// The archives of one volume.
+#[derive(Clone)]
+pub(super) struct Archives {
+    pub(super) store: Store,
+    pub(super) prefix: Location,
+    pub(super) cluster: String,
+    pub(super) volume: String,
+}
+
+pub(super) type Reader = sealed::Reader<Blocking<Download>>;
+
+/// Why a replay has failed. The kind says whether another one may work.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ReplayError {
+    /// This object is missing, damaged or foreign.
+    #[error("{1}")]
+    Unusable(Object, String),
+    /// The container or PostgreSQL has failed.
+    #[error("{0}")]
+    Stopped(String),
+    /// Nothing speaks against the archive.
+    #[error(transparent)]
+    Other(#[from] VolumeError),
+}
+
+impl Archives {
+    pub(super) fn folder(&self) -> Location {
+        wal::folder(&self.prefix, &self.cluster).join(&self.volume)
+    }
+
+    pub(super) fn place(&self, archive: ArchiveId, object: &Object) -> Location {
+        self.folder().join(&archive.path(object))
+    }
+
+    pub(super) async fn catalog(&self) -> Result<Catalog> {
+        Ok(Catalog::new(self.store.list(&self.folder()).await?))
+    }
+
+    pub(super) fn header(
+        &self,
+        archive: ArchiveId,
+        object: &Object,
+        mut labels: BTreeMap<String, String>,
+    ) -> Header {
+        labels.insert(OBJECT.to_owned(), archive.path(object));
+        Header {
+            kind: sealed::Kind::Wal,
+            cluster: self.cluster.clone(),
+            name: self.volume.clone(),
+            time: SystemTime::now(),
+            labels,
+        }
+    }
+
+    /// Stores an object whose name says all.
+    pub(super) async fn put_empty(&self, archive: ArchiveId, object: &Object) -> Result<()> {
+        Ok(self
+            .store
+            .put_bytes(&self.place(archive, object), &[])
+            .await?)
+    }
+
+    pub(super) async fn put_small(
+        &self,
+        archive: ArchiveId,
+        object: &Object,
+        content: &[u8],
+        key: &Key,
+    ) -> Result<()> {
+        let header = self.header(archive, object, BTreeMap::new());
+        let mut writer = sealed::Writer::new(Vec::new(), key, &header).map_err(failed)?;
+        writer.write_all(content).map_err(failed)?;
+        let (sealed, _) = writer.finish().map_err(failed)?;
+        Ok(self
+            .store
+            .put_bytes(&self.place(archive, object), &sealed)
+            .await?)
+    }
+
+    pub(super) async fn get(
+        &self,
+        archive: ArchiveId,
+        object: Object,
+    ) -> std::result::Result<Blocking<Download>, ReplayError> {
+        match self.store.get(&self.place(archive, &object)).await {
+            Ok(download) => Ok(download.blocking()),
+            Err(StoreError::Missing(reason)) => Err(ReplayError::Unusable(object, reason)),
+            Err(error) => Err(ReplayError::Other(error.into())),
+        }
+    }
+
+    /// It blocks.
+    pub(super) fn open(
+        &self,
+        archive: ArchiveId,
+        object: Object,
+        download: Blocking<Download>,
+        key: &Key,
+    ) -> std::result::Result<Reader, ReplayError> {
+        let reader = sealed::Reader::open(download, key)
+            .map_err(|error| self.blame(archive, object, error))?;
+        let header = reader.header();
+        let is_own = header.kind == sealed::Kind::Wal
+            && (&header.cluster, &header.name) == (&self.cluster, &self.volume)
+            && header.labels.get(OBJECT) == Some(&archive.path(&object));
+        is_own
+            .then_some(reader)
+            .ok_or_else(|| self.unusable(archive, object, "has the content of another object"))
+    }
+
+    pub(super) fn blame(
+        &self,
+        archive: ArchiveId,
+        object: Object,
+        error: sealed::Error,
+    ) -> ReplayError {
+        match error {
+            sealed::Error::Io(_) | sealed::Error::Newer(_) => ReplayError::Other(failed(error)),
+            sealed::Error::WrongKey => self.unusable(
+                archive,
+                object,
+                "is damaged, or needs another backup key (--key-file)",
+            ),
+            _ => self.unusable(archive, object, "is damaged"),
+        }
+    }
+
+    pub(super) fn unusable(&self, archive: ArchiveId, object: Object, reason: &str) -> ReplayError {
+        ReplayError::Unusable(object, format!("{} {reason}", self.place(archive, &object)))
+    }
+}
+
+impl From<ReplayError> for VolumeError {
+    fn from(error: ReplayError) -> Self {
+        match error {
+            ReplayError::Unusable(_, reason) | ReplayError::Stopped(reason) => failed(reason),
+            ReplayError::Other(error) => error,
+        }
+    }
+}

@@ -1,0 +1,361 @@
+//! Chooses the state that a restore, an export or a test takes from a continuous backup.
+
+use std::io;
+
+use swarmlet_archive::sealed::Key;
+use swarmlet_aws::store::Store;
+use swarmlet_core::backup_sets::{self, Item, Saved};
+use swarmlet_core::model::{
+    Location, Operation, OperationAction as Action, OperationPhase as Phase, Timestamp, Volume,
+    WalProblem,
+};
+use swarmlet_core::operations::live::plan_export;
+use swarmlet_core::operations::members::{backup_name, backup_record};
+use swarmlet_core::state::State;
+use swarmlet_core::wal::{self, Catalog, Object, Recovery, Target};
+use swarmlet_proto::v1;
+use tokio::time::timeout;
+
+use super::objects::{Archives, ReplayError};
+use super::replay::Replay;
+use super::scripts::{Container, unlogged_tables};
+use crate::volumes::driver::new_operation;
+use crate::volumes::opened::Opened;
+use crate::volumes::{Result, VolumeDone, VolumeError, Volumes, blocking, failed, planned};
+
+/// Each attempt may download a base, while the database is down.
+const MAX_ATTEMPTS: usize = 6;
+
+/// How a restore of lost data continues.
+pub(crate) enum Latest {
+    /// A replay has brought it back.
+    Restored(VolumeDone),
+    /// The caller restores the dump, and then calls [`Volumes::note_shortfall`] with these reasons.
+    Dump(Vec<String>),
+}
+
+impl Volumes {
+    /// Gives `consume` the state of a volume at a target, or fails.
+    pub(in crate::volumes) async fn restore_at<F>(
+        &self,
+        asked: &v1::RestoreVolumeRequest,
+        target: Target,
+        (prefix, key): (&Location, &Key),
+        consume: impl FnOnce(Opened) -> F,
+    ) -> Result<VolumeDone>
+    where
+        F: Future<Output = Result<VolumeDone>>,
+    {
+        let name = &backup_name(
+            &*self.current().await,
+            asked.from.as_ref().unwrap_or(&asked.name),
+        );
+        // It keeps the WAL from expiring, and tells the leader to archive the rest.
+        let lock = self
+            .begin(new_operation(plan_export(), Operation::MAX_STOP)?)
+            .await?;
+        let work = async {
+            self.await_newest_wal(name, target, &lock.operation).await;
+            let (archives, catalog) = self.find_archives(prefix, name).await?.ok_or_else(|| {
+                failed(format_args!(
+                    "{prefix} has no continuous backup of volume {name}: check the name; to make one from now on, write \
+                     `x-backup: postgres-continuous`; for a backup from a set, replace --at with --set"
+                ))
+            })?;
+            let (recovery, began) = (catalog.recovery(target).map_err(failed)?, self.raft.now());
+            let is_replaced = !asked.is_export
+                && !asked.is_rehearsal
+                && wal::has_data(&self.raft.state(), &asked.name);
+            let replay = Replay {
+                archives,
+                recovery,
+                key: key.clone(),
+            };
+            match self.with_replay(&replay, consume).await {
+                Ok(mut done) => {
+                    done.summary.extend(
+                        self.undo_advice(&asked.name, began)
+                            .await
+                            .filter(|_| is_replaced),
+                    );
+                    Ok(done)
+                }
+                Err(ReplayError::Unusable(object, reason)) => {
+                    let mut rest = catalog;
+                    rest.discard(replay.recovery.archive, &object);
+                    let advice = match rest.recovery(target) {
+                        Ok(_) => "delete that object, and repeat the command".to_owned(),
+                        Err(unreachable) => unreachable.to_string(),
+                    };
+                    Err(failed(format_args!(
+                        "{reason}; nothing has changed; {advice}"
+                    )))
+                }
+                Err(error) => Err(self.with_unlogged(&replay, error.into()).await),
+            }
+        };
+        let done = Box::pin(work).await;
+        // The result stands, even if the lock ends only with its lease.
+        drop(lock.take(Action::Succeed, Phase::Succeeded).await);
+        done
+    }
+
+    /// Gives `consume` the newest state of a lost volume that works, unless `dump` is newer.
+    pub(crate) async fn restore_latest<F>(
+        &self,
+        name: &str,
+        (prefix, key): (&Location, &Key),
+        dump: Option<&Saved>,
+        consume: impl Fn(Opened) -> F,
+    ) -> Result<Latest>
+    where
+        F: Future<Output = Result<VolumeDone>>,
+    {
+        let state = self.current().await;
+        let Some((archives, mut catalog)) = self
+            .find_archives(prefix, &backup_name(&state, name))
+            .await?
+        else {
+            return Ok(Latest::Dump(Vec::new()));
+        };
+        if let Some(data) = backup_record(&state, name).map(Volume::data) {
+            catalog.retain_data(data);
+        }
+        let is_newer = |time: Timestamp| dump.is_none_or(|dump| time > dump.set);
+        let mut reasons = Vec::from_iter(
+            catalog
+                .last_check()
+                .filter(|time| is_newer(*time))
+                .and_then(|time| {
+                    let reason = format!("the WAL up to {time} has a gap or no base");
+                    catalog.recovery(Target::Latest).is_err().then_some(reason)
+                }),
+        );
+        let (mut next, mut stops) = (catalog.newest(), 0);
+        for _ in 0..MAX_ATTEMPTS {
+            let Some(recovery) = next.take().filter(|recovery| is_newer(recovery.time)) else {
+                break;
+            };
+            let replay = Replay {
+                archives: archives.clone(),
+                recovery,
+                key: key.clone(),
+            };
+            let Recovery {
+                archive,
+                base,
+                time,
+                target,
+                ..
+            } = &replay.recovery;
+            let reason = match self.with_replay(&replay, &consume).await {
+                Ok(mut done) => {
+                    reasons.retain(|_| {
+                        *target != Target::Latest || !catalog.is_latest(&replay.recovery)
+                    });
+                    self.note_shortfall(name, *time, &reasons, &mut done).await;
+                    return Ok(Latest::Restored(done));
+                }
+                Err(ReplayError::Other(VolumeError::Unconfirmed(question)))
+                    if !reasons.is_empty() =>
+                {
+                    let question = format!(
+                        "{question} Later writes are missing, because {}.",
+                        reasons.join("; ")
+                    );
+                    return Err(self
+                        .with_unlogged(&replay, VolumeError::Unconfirmed(question))
+                        .await);
+                }
+                Err(ReplayError::Other(error)) => {
+                    return Err(self.with_unlogged(&replay, error).await);
+                }
+                Err(ReplayError::Unusable(object, reason)) => {
+                    catalog.discard(*archive, &object);
+                    next = catalog.newest();
+                    reason
+                }
+                // The cause may have passed, be in the WAL, or be in the base.
+                Err(ReplayError::Stopped(reason)) => {
+                    stops += 1;
+                    if stops > 2 {
+                        catalog.discard(*archive, &Object::Marker(*base));
+                    }
+                    next = if stops == 2 {
+                        catalog.recovery(Target::Time(base.time)).ok()
+                    } else {
+                        catalog.newest()
+                    };
+                    reason
+                }
+            };
+            self.note(format!("{reason}; trying another way"));
+            if !reasons.contains(&reason) {
+                reasons.push(reason);
+            }
+        }
+        Ok(Latest::Dump(reasons))
+    }
+
+    /// Records that lost data is back only in its state at `time`, if there are reasons for that.
+    pub(crate) async fn note_shortfall(
+        &self,
+        name: &str,
+        time: Timestamp,
+        reasons: &[String],
+        done: &mut VolumeDone,
+    ) {
+        if reasons.is_empty() {
+            return;
+        }
+        let (state, now) = (self.raft.state(), self.raft.now());
+        let name = backup_name(&state, name);
+        let text = format!(
+            "volume {name} is back in its state at {time}, and lacks later writes: {}",
+            reasons.join("; ")
+        );
+        if let Some(schedule) = state.backup_schedule() {
+            let noted = self.edit_schedule(&schedule.destination, |schedule| {
+                schedule.wal_entry(&name, now).shortfall = Some(WalProblem::new(&text, now));
+            });
+            if let Err(error) = noted.await {
+                tracing::warn!(%error, "cannot record that {text}");
+            }
+        }
+        done.warnings.push(text);
+        done.is_outdated = true;
+    }
+
+    /// Replays the newest base with its WAL, and reads the dump. Without a base, there is nothing to test yet.
+    pub(crate) async fn verify_wal(&self, name: &str, prefix: &Location) -> Result<()> {
+        let found = self.find_archives(prefix, name).await?;
+        let Some((recovery, archives)) =
+            found.and_then(|(archives, catalog)| Some((catalog.newest()?, archives)))
+        else {
+            return Ok(());
+        };
+        let replay = Replay {
+            archives,
+            recovery,
+            key: (self.key)(&self.raft.state())?,
+        };
+        let read = |mut opened: Opened| {
+            blocking(move || {
+                io::copy(&mut opened.content, &mut io::sink())
+                    .map(|_| VolumeDone::default())
+                    .map_err(failed)
+            })
+        };
+        self.with_replay(&replay, read).await?;
+        tracing::info!(volume = name, time = %replay.recovery.time, "the WAL was replayed for a test");
+        Ok(())
+    }
+
+    /// The archives of this cluster below a prefix, or else those of the cluster whose sets are there. One set has none.
+    async fn find_archives(
+        &self,
+        given: &Location,
+        name: &str,
+    ) -> Result<Option<(Archives, Catalog)>> {
+        let state = self.raft.state();
+        let own = state.cluster().map(|cluster| &cluster.id);
+        let mut archives = Archives {
+            store: Store::from_environment(),
+            prefix: given.clone(),
+            cluster: own.map(ToString::to_string).unwrap_or_default(),
+            volume: name.to_owned(),
+        };
+        let mut catalog = archives.catalog().await?;
+        if catalog.is_empty() {
+            let sets = archives.store.sets(given).await?;
+            let set = backup_sets::newest(given, &sets, &Item::Volume(name.to_owned()), own).ok();
+            if let Some(set) = set.filter(|set| set.location != *given) {
+                (archives.prefix, archives.cluster) = (set.prefix(), set.cluster.clone());
+                catalog = archives.catalog().await?;
+            }
+        }
+        let is_noted = own.is_some_and(|own| own.as_str() == archives.cluster)
+            && state
+                .backup_schedule()
+                .is_some_and(|schedule| schedule.destination == archives.prefix);
+        if let Some(cursor) = wal::status(&state, name)
+            .filter(|_| is_noted)
+            .and_then(|status| status.cursor.as_ref())
+        {
+            catalog.add_check(cursor);
+        }
+        Ok((!catalog.is_empty()).then_some((archives, catalog)))
+    }
+
+    /// Returns when the leader has archived what was committed before `lock` began, or has had the time for it.
+    async fn await_newest_wal(&self, name: &str, target: Target, lock: &Operation) {
+        let state = self.raft.state();
+        let Some(since) = state.operation(&lock.id).map(|lock| lock.since) else {
+            return;
+        };
+        let is_done = |state: &State| {
+            let Some(status) =
+                wal::status(state, name).filter(|_| wal::archived(state).contains(name))
+            else {
+                return true;
+            };
+            let has_failed = status
+                .failure
+                .as_ref()
+                .is_some_and(|failure| failure.at >= since);
+            let checked = status.cursor.as_ref().map(|cursor| cursor.time);
+            // The database's clock may be a little behind.
+            let is_about_due = matches!(target, Target::Time(time) if checked < Some(time) && time < since.after(wal::CATCH_UP_WITHIN));
+            let may_advance = matches!(wal::source(state, name), Ok(Some(_)));
+            (status.caught_up_at >= since || has_failed)
+                && !(may_advance && (is_about_due || (has_failed && target == Target::Latest)))
+        };
+        let mut states = self.raft.watch_state();
+        // After the time limit, the ranges say what can be reached.
+        drop(
+            timeout(
+                wal::CATCH_UP_WITHIN,
+                states.wait_for(|state| is_done(state)),
+            )
+            .await,
+        );
+    }
+
+    /// Adds to a question the unlogged tables that the database had at the base, or has now.
+    async fn with_unlogged(&self, replay: &Replay, error: VolumeError) -> VolumeError {
+        let VolumeError::Unconfirmed(question) = error else {
+            return error;
+        };
+        let present = async {
+            let state = self.raft.state();
+            let (task, volume) = wal::source(&state, &replay.archives.volume).ok()??;
+            let node = self
+                .connect(&planned(task.node.as_ref()).ok()?)
+                .await
+                .ok()?;
+            Container::of(node, task, &volume).describe().await.ok()
+        };
+        let (earlier, present) = tokio::join!(replay.description(), present);
+        let tables = unlogged_tables(&[&earlier, &present.unwrap_or_default()]);
+        VolumeError::Unconfirmed(Vec::from_iter([question].into_iter().chain(tables)).join(" "))
+    }
+
+    /// How to return to the last moment of the data that a restore has replaced.
+    async fn undo_advice(&self, name: &str, began: Timestamp) -> Option<String> {
+        let state = self.raft.state();
+        let own = backup_name(&state, name);
+        let prefix = &state
+            .backup_schedule()
+            .filter(|_| wal::archived(&state).contains(&own))?
+            .destination;
+        let (_, catalog) = self.find_archives(prefix, &own).await.ok()??;
+        let range = catalog
+            .ranges()
+            .into_iter()
+            .rfind(|range| range.from <= began && began <= range.to.after(wal::CATCH_UP_WITHIN))?;
+        Some(format!(
+            " To undo the restore, run `swarmlet volume restore {name} --at {}`.",
+            range.to
+        ))
+    }
+}

@@ -1,0 +1,111 @@
+//! Runs the scripts of continuous backups in a container, and reads their lines `KEY VALUE`.
+
+use std::fmt::Write;
+use std::io::Read;
+use std::time::Duration;
+
+use swarmlet_core::model::{Dump, Task};
+use swarmlet_core::wal::Probe;
+use swarmlet_proto::v1;
+use swarmlet_proto::v1::volume_request::Kind;
+
+use crate::volumes::node::{NodeLink, any_copy, blame, program};
+use crate::volumes::{Result, failed};
+
+/// Room for the names of 100,000 segments.
+const MAX_OUTPUT_BYTES: u64 = 4 << 20;
+
+/// A query that waits for a lock must not stop the archive for long, or leave its process behind.
+const QUERY_STALL: Duration = Duration::from_secs(20);
+
+/// A prompt names this many tables.
+const MAX_TABLES: usize = 20;
+
+/// A container, and the connection to its node.
+pub(super) struct Container {
+    pub(super) node: NodeLink,
+    pub(super) task_id: String,
+}
+
+impl Container {
+    /// The container of a task that has a volume.
+    pub(super) fn of(node: NodeLink, task: &Task, volume: &str) -> Self {
+        Self {
+            node,
+            task_id: program(task, volume, "").task_id,
+        }
+    }
+
+    /// Starts a script, whose output is the next body of the node.
+    pub(super) async fn start(&mut self, command: String, stall: Duration) -> Result<()> {
+        let stall_ms = u64::try_from(stall.as_millis()).unwrap_or(u64::MAX);
+        let program = v1::VolumeProgram {
+            task_id: self.task_id.clone(),
+            command,
+            stall_ms,
+        };
+        self.node.send(any_copy("", Kind::Dump(program))).await
+    }
+
+    /// The output of a short script.
+    pub(super) async fn output(&mut self, command: String, stall: Duration) -> Result<String> {
+        self.start(command, stall).await?;
+        let output = self.node.link.input.read_with(|body| {
+            let mut output = Vec::new();
+            body.take(MAX_OUTPUT_BYTES)
+                .read_to_end(&mut output)
+                .map(|_| output)
+        });
+        let output = output
+            .await
+            .map_err(|error| blame(&self.node.hostname, &error))?;
+        self.node.reply().await?;
+        Ok(String::from_utf8_lossy(&output).into_owned())
+    }
+
+    pub(super) async fn probe(&mut self) -> Result<Probe> {
+        self.output(script("probe", ""), QUERY_STALL)
+            .await?
+            .parse()
+            .map_err(failed)
+    }
+
+    pub(super) async fn describe(&mut self) -> Result<String> {
+        self.output(script("describe", ""), QUERY_STALL).await
+    }
+}
+
+/// An action of `postgres-wal.sh`, after some assignments.
+pub(super) fn script(action: &str, variables: &str) -> String {
+    format!("{variables}\nset -- {action}\n{}", Dump::WAL)
+}
+
+/// The assignments of these variables. Their values stay text.
+pub(super) fn assignments(variables: &[(&str, &str)]) -> String {
+    variables
+        .iter()
+        .fold(String::new(), |mut text, (name, value)| {
+            let _infallible = write!(text, "{name}='{}' ", value.replace('\'', r"'\''"));
+            text
+        })
+}
+
+pub(super) fn values<'a>(output: &'a str, key: &'a str) -> impl Iterator<Item = &'a str> {
+    output
+        .lines()
+        .filter_map(move |line| line.strip_prefix(key)?.strip_prefix(' '))
+}
+
+/// A sentence about the unlogged tables in some outputs, if they have any.
+pub(super) fn unlogged_tables(outputs: &[&str]) -> Option<String> {
+    let names = outputs.iter().flat_map(|output| values(output, "unlogged"));
+    let names = std::collections::BTreeSet::from_iter(names);
+    let more = if names.len() > MAX_TABLES {
+        ", and more"
+    } else {
+        ""
+    };
+    let shown = Vec::from_iter(names.into_iter().take(MAX_TABLES)).join(", ");
+    let shown = swarmlet_core::model::printable(&shown);
+    (!shown.is_empty()).then(|| format!("These unlogged tables come back empty: {shown}{more}."))
+}
