@@ -7,6 +7,7 @@ use std::time::Duration;
 use swarmlet_core::backup_schedule::last_backup;
 use swarmlet_core::model::{Resources, Task, Timestamp, Volume};
 use swarmlet_core::state::State;
+use swarmlet_core::wal;
 use swarmlet_lb::metrics::{Labels, Page, signed};
 use swarmlet_lb::status::Status;
 use swarmlet_manager::Manager;
@@ -184,6 +185,17 @@ fn backups(page: &mut Page, state: &State, now: Timestamp) {
         "volume_backup_bytes",
         "Size of the volume's last backup",
         &|it| Some(last_backup(state, it)?.bytes),
+    );
+    let ranges = |volume: &Volume| Some(&wal::status(state, &volume.name)?.ranges);
+    by_volume(
+        "volume_earliest_restore_timestamp_seconds",
+        "Earliest time to which the volume's database can go back",
+        &|volume| Some(ranges(volume)?.first()?.from.0.div_ceil(1000)),
+    );
+    by_volume(
+        "volume_latest_restore_timestamp_seconds",
+        "Latest time to which the volume's database can go back",
+        &|volume| Some(ranges(volume)?.last()?.to.0 / 1000),
     );
     if let Some(schedule) = state.backup_schedule() {
         let help = "Age of the last complete set or, without one, of the schedule";

@@ -135,13 +135,14 @@ fn warn_of_unmarked(names: &[String], advice: &str) {
 }
 
 /// Lets the leader look at the destination, so that the next answers count no backup that is gone.
-pub(crate) async fn check_destination(client: &Client) {
+pub(crate) async fn check_destination(client: &Client) -> Option<BackupSchedule> {
     let request = v1::InspectBackupsRequest {
         check_destination: true,
     };
     let mut schedules = client.backup_schedules();
     // After a failure, the answers have the result of the last check.
-    drop(tokio::time::timeout(CHECK_DEADLINE, schedules.inspect_backups(request)).await);
+    let answer = tokio::time::timeout(CHECK_DEADLINE, schedules.inspect_backups(request)).await;
+    answer.ok()?.ok()?.into_inner().schedule?.try_into().ok()
 }
 
 /// The schedule, and the time by the cluster's clock. `None` also if the cluster is too old to have one.

@@ -93,8 +93,9 @@ async fn inspect(args: &VolumeInspectArgs, client: &Client) -> Result<()> {
 }
 
 async fn users(client: &Client) -> Result<VolumeUsers> {
-    super::backup_schedule::check_destination(client).await;
+    let schedule = super::backup_schedule::check_destination(client).await;
     Ok(VolumeUsers {
+        wal: schedule.map(|schedule| schedule.wal).unwrap_or_default(),
         services: client.services().await?,
         tasks: client.tasks("", "").await?,
         state: copies::state(client).await?,

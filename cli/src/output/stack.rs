@@ -60,6 +60,9 @@ impl Row for StackRow {
     }
 }
 
+/// The clock of a database may be behind that of the leader.
+const CLOCK_MARGIN: std::time::Duration = std::time::Duration::from_secs(1);
+
 /// One line of `stack history`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "PascalCase")]
@@ -67,6 +70,11 @@ pub(crate) struct DeploymentRow {
     number: u32,
     started_at: Timestamp,
     ended_at: Option<Timestamp>,
+    /// A time for `volume restore --at` at which it had changed nothing.
+    before: Timestamp,
+    /// Whether the table has that time.
+    #[serde(skip)]
+    pub(crate) shows_before: bool,
     user: String,
     state: String,
     reason: String,
@@ -102,6 +110,8 @@ impl DeploymentRow {
             number: one.number,
             started_at: one.started_at,
             ended_at: one.ended_at,
+            before: one.started_at.before(CLOCK_MARGIN),
+            shows_before: false,
             user: one.user.clone(),
             state: one.state.to_string(),
             reason: one
@@ -136,11 +146,12 @@ impl Row for DeploymentRow {
     const HEADERS: &'static [&'static str] = &[
         "NUMBER", "STARTED", "USER", "STATE", "CHANGES", "COMMIT", "MESSAGE",
     ];
+    const EXTRA_HEADERS: &'static [&'static str] = &["BEFORE"];
 
     fn cells(&self) -> Vec<String> {
         let dirty = if self.dirty { "-dirty" } else { "" };
         let subject = self.message.lines().next().unwrap_or_default();
-        vec![
+        let mut cells = vec![
             self.id.clone(),
             self.age.clone(),
             self.user.clone(),
@@ -148,7 +159,9 @@ impl Row for DeploymentRow {
             self.summary(),
             format!("{:.12}{dirty}", self.commit),
             cut(subject.to_owned(), MESSAGE_WIDTH),
-        ]
+        ];
+        cells.extend(self.shows_before.then(|| self.before.to_string()));
+        cells
     }
 
     fn below(&self) -> String {

@@ -7,10 +7,12 @@ use std::time::Duration;
 use serde::Serialize;
 use serde_json::{Value, json};
 use swarmlet_core::model::{
-    Availability, Node, NodeId, NodeState, OperationKind, Service, Task, Timestamp, Volume,
+    Availability, Node, NodeId, NodeState, OperationKind, RestorableRange, Service, Task,
+    Timestamp, Volume, WalStatus,
 };
 use swarmlet_core::state::State;
 use swarmlet_core::volumes::{Presence, is_recorded, presence};
+use swarmlet_core::wal::backup_name_among;
 
 use super::{Row, ago, bytes};
 
@@ -20,6 +22,8 @@ pub(crate) struct VolumeUsers {
     pub(crate) tasks: Vec<Task>,
     /// The nodes, the records of volumes, and the volumes that nodes have reported.
     pub(crate) state: State,
+    /// The notes about continuous backups.
+    pub(crate) wal: Vec<WalStatus>,
     pub(crate) now: Timestamp,
 }
 
@@ -39,6 +43,9 @@ pub(crate) struct ShownVolume {
     other_copies: BTreeSet<String>,
     /// `None` if the cluster knows no backup of this data.
     last_backup_age_seconds: Option<u64>,
+    /// The times that its continuous backup can restore.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    restorable: Vec<RestorableRange>,
 }
 
 impl VolumeUsers {
@@ -82,7 +89,10 @@ impl VolumeUsers {
             (None, Presence::Unknown | Presence::Present) => state(node, services.is_empty()),
         };
         let backup = volume.last_backup.as_ref();
+        let name = backup_name_among(&self.services, &volume.name);
+        let wal = self.wal.iter().find(|status| status.volume == name);
         ShownVolume {
+            restorable: wal.map(|status| status.ranges.clone()).unwrap_or_default(),
             last_backup_age_seconds: backup.map(|it| self.now.since(it.at).as_secs()),
             state: word.to_owned(),
             other_copies,
@@ -126,6 +136,18 @@ impl ShownVolume {
         age.map(|age| ago(age) + " ago").unwrap_or_default()
     }
 
+    /// How far back and how recent a restore can be; empty without a continuous backup.
+    pub(crate) fn restorable(&self) -> String {
+        let Some((first, last)) = self.restorable.first().zip(self.restorable.last()) else {
+            return String::new();
+        };
+        let gaps = match self.restorable.len() - 1 {
+            0 => String::new(),
+            gaps => format!(", with {}", super::counted(gaps, "gap")),
+        };
+        format!("{} to {}{gaps}", first.from, last.to)
+    }
+
     /// Whether the data is on the node with this host name or identifier.
     pub(crate) fn is_on(&self, node: &str) -> bool {
         self.volume.hostname == node || self.volume.node.as_str() == node
@@ -141,18 +163,21 @@ impl Row for ShownVolume {
         "OTHER COPIES",
         "LAST BACKUP",
     ];
-    const OPTIONAL: &'static [&'static str] = &["LastBackup"];
+    const OPTIONAL: &'static [&'static str] = &["LastBackup", "Restorable"];
+    const EXTRA_HEADERS: &'static [&'static str] = &["RESTORABLE"];
     const TITLES: &'static [(&'static str, &'static str)] = &[("Name", "VOLUME NAME")];
 
     fn cells(&self) -> Vec<String> {
-        vec![
+        let mut cells = vec![
             self.volume.name.clone(),
             self.volume.hostname.clone(),
             joined(&self.services),
             self.state.clone(),
             joined(&self.other_copies),
             self.backup_age(),
-        ]
+        ];
+        cells.extend(Some(self.restorable()).filter(|times| !times.is_empty()));
+        cells
     }
 
     fn id(&self) -> &str {
@@ -193,9 +218,14 @@ impl fmt::Display for ShownVolume {
             format!("Also on:   {}", or_none(&self.other_copies)),
             format!("Backup:    {}", backup.as_deref().unwrap_or("none known")),
         ];
-        lines
+        let ranges = self
+            .restorable
             .iter()
-            .try_for_each(|text| f.write_str(&super::line(text)))
+            .map(|range| format!("WAL:       {} to {}", range.from, range.to));
+        lines
+            .into_iter()
+            .chain(ranges)
+            .try_for_each(|text| f.write_str(&super::line(&text)))
     }
 }
 
@@ -229,6 +259,7 @@ mod tests {
         running.node = Some(host.id.clone());
         edit(&mut host);
         VolumeUsers {
+            wal: Vec::new(),
             services: vec![db, dump, service(3, "web", 2)],
             tasks: vec![running],
             now: Timestamp(7_201_000),

@@ -3,7 +3,7 @@
 use anyhow::Result;
 use maud::{Markup, html};
 use swarmlet_core::backup_schedule::marked;
-use swarmlet_core::model::{BackupSchedule, Timestamp};
+use swarmlet_core::model::{BackupSchedule, Timestamp, WalStatus};
 use swarmlet_core::state::State;
 
 use super::parts::{View, advice, state, steps, table};
@@ -21,8 +21,12 @@ pub(super) fn page(
         Ok(None) => "no destination".to_owned(),
         Err(_) => "unknown".to_owned(),
     };
+    let wal = schedule
+        .iter()
+        .flatten()
+        .flat_map(|(schedule, _)| schedule.wal.clone());
     html! {
-        section #volumes { h1 { "Volumes" } (volume_table(view, &if_marked)) }
+        section #volumes { h1 { "Volumes" } (volume_table(view, &if_marked, wal.collect())) }
         section #backups {
             h2 { "Scheduled backups" }
             @match schedule {
@@ -38,12 +42,13 @@ pub(super) fn page(
 }
 
 /// `if_marked` is the schedule of a volume with `x-backup`.
-fn volume_table(view: &View<'_>, if_marked: &str) -> Markup {
+fn volume_table(view: &View<'_>, if_marked: &str, wal: Vec<WalStatus>) -> Markup {
     let (lists, records) = (&view.data.lists, &view.data.volumes);
     let users = VolumeUsers {
         services: lists.services.clone(),
         tasks: lists.tasks.clone(),
         state: records.clone(),
+        wal,
         now: view.now,
     };
     let services = State::restore(
@@ -70,6 +75,7 @@ fn volume_table(view: &View<'_>, if_marked: &str) -> Markup {
                     @if let Some(backup) = &shown.volume.last_backup {
                         (view.ago(backup.at)) ", " (bytes(backup.bytes)) small { (backup.location) }
                     } @else { (state(Level::Busy, "none known")) }
+                    @if !shown.restorable().is_empty() { small { "Restorable from " (shown.restorable()) } }
                 }
                 td { a href={ "hosts/" (shown.volume.node) } { (shown.volume.hostname) } }
                 td { @for name in &shown.services { a href={ "services/" (name) } { (name) } " " } }

@@ -27,9 +27,15 @@ pub(super) async fn history(args: StackHistoryArgs, client: &Client) -> Result<(
         existing(client, &stack).await?;
         eprintln!("The history of stack {stack} begins with its next `swarmlet stack deploy`.");
     }
-    let rows = history
+    let services = client.services().await?;
+    let can_rewind = services
         .iter()
-        .map(|(one, fields)| DeploymentRow::new(one, fields, now()));
+        .any(|service| service.spec.continuous_sources().next().is_some());
+    let rows = history.iter().map(|(one, fields)| {
+        let mut row = DeploymentRow::new(one, fields, now());
+        row.shows_before = can_rewind;
+        row
+    });
     print(&list(&rows.collect::<Vec<_>>(), Style::of(&args.printed))?)?;
     Ok(())
 }
