@@ -214,7 +214,7 @@ faults-doc: ## Writes target/faults.md from the measurements of the last test-ho
 BENCH_OUT = $(abspath $(TARGET_DIR))/bench
 BENCH = SWARMLET_BIN='$(OPTIMISED_PROGRAM)' $(DEBUG)/bench $(@:bench-%=%) --out $(BENCH_OUT) $(if $(ROUNDS),--rounds $(ROUNDS)) $(ARGS)
 
-bench: bench-core bench-lb bench-tls bench-outliers bench-mesh bench-network bench-node bench-cluster bench-scale ## Every benchmark (as root).
+bench: bench-core bench-lb bench-tls bench-outliers bench-mesh bench-network bench-node bench-cluster bench-scale bench-wal ## Every benchmark (as root).
 
 bench-core: ## Decisions over large clusters, and how their time grows.
 	SWARMLET_BENCH_OUT=$(BENCH_OUT) $(CARGO) bench --locked -p swarmlet-core --bench passes --bench placement
@@ -242,6 +242,11 @@ bench-cluster: bench-binaries ## A cluster compared with Docker Swarm on the sam
 
 bench-scale: bench-binaries ## Idle nodes compared with Docker Swarm; 100 nodes with 1,000 tasks (as root; 10 minutes). ARGS=--nodes=200.
 	$(BENCH)
+
+bench-wal: ## What a continuous backup costs PostgreSQL and the daemon, and the time of a restore (as root; 10 minutes).
+	integration-tests/install-prerequisites soak
+	$(if $(SWARMLET_BIN),,$(CARGO) build --release --locked)
+	SWARMLET_BIN='$(OPTIMISED_PROGRAM)' $(CARGO) test --workspace --locked --test clusters -- --ignored --nocapture continuous::benchmark
 
 bench-binaries:
 	integration-tests/bench/install-bench-prerequisites

@@ -122,7 +122,7 @@ WAITING = (
 )
 
 # Ignored functions that write a recording or a measurement. Any other ignored test must belong to a group.
-NOT_TESTS = ("recovery::releases::record", "format::speed_and_memory_for_2_gb")
+NOT_TESTS = ("recovery::releases::record", "continuous::benchmark::measure", "format::speed_and_memory_for_2_gb")
 
 # Each of these must match a test, so that a renamed one does not leave its suite unnoticed.
 PATTERNS = {

@@ -59,7 +59,7 @@ networks:
 volumes:
   db:
     name: "${COMPOSE_PROJECT_NAME}_db-{{.Task.Slot}}"
-    x-backup: postgres
+    x-backup: postgres-continuous
   etcd:
     name: "${COMPOSE_PROJECT_NAME}_etcd-{{.Task.Slot}}"
     # Patroni rebuilds this state. An old copy could name the wrong synchronous standby.

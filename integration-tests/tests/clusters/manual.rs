@@ -194,6 +194,10 @@ const PAGES: &[(&str, Example)] = &[
         "docs/guides/upgrades.md",
         DoesNotRun("needs two versions: `upgrade` has the releases"),
     ),
+    (
+        "docs/reference/continuous-backups.md",
+        DoesNotRun("needs PostgreSQL: `recovery::continuous` recovers without swarmlet"),
+    ),
     ("docs/concepts.md", NO_EXAMPLE),
     ("docs/comparison.md", NO_EXAMPLE),
     ("docs/reference/aws.md", NO_EXAMPLE),

@@ -2,6 +2,7 @@
 
 mod backups;
 mod clients;
+mod continuous;
 pub(crate) mod database;
 mod failover;
 mod full_disk;

@@ -2,6 +2,7 @@
 //! that keeps one set.
 
 mod client;
+mod continuous;
 mod damaged_files;
 mod doubts;
 mod emergencies;

@@ -22,6 +22,10 @@ const ROLES: &str =
 #[test]
 fn a_database_moves_in_and_survives_a_failed_restore_and_a_lost_cluster() {
     let database = Database::start(3).unwrap();
+    // `continuous.rs` has the same with WAL.
+    let only_dumps =
+        "swarmlet service update --label-add 'swarmlet.backup.shop_db-{{.Task.Slot}}=postgres' db";
+    database.type_in(only_dumps).unwrap();
     move_in(&database).unwrap();
     pause_the_driver_of_a_load(&database).unwrap();
     fail_over_during_a_load(&database).unwrap();

@@ -28,6 +28,7 @@ pub(super) enum Outcome {
 struct Attempt {
     /// `HOST-KIND-ID|NUMBER`, as `psql` prints it.
     row: String,
+    began_at: Duration,
     ended_at: Duration,
     outcome: Outcome,
 }
@@ -118,6 +119,33 @@ impl<'a> Clients<'a> {
         Ok(writes.len())
     }
 
+    /// Exports the state at a time, which must have each row that was acknowledged before it, and none that was sent after
+    /// it. Returns the number of its rows, or the refusal.
+    pub(super) fn check_export(&self, at: Duration) -> Result<Result<usize, String>> {
+        let at = Duration::from_millis(at.as_millis().try_into()?);
+        let exported = self.0.type_in(&format!(
+            r"swarmlet volume export --quiet shop_db-1 --at {:.3} 2>&1 >at.sql || exit 0
+            sed -n '/^COPY public.rows /,/^\\\./p' at.sql | cut -s -f 1,2 | tr '\t' '|'",
+            at.as_secs_f64()
+        ))?;
+        if exported.contains("Error:") {
+            return Ok(Err(exported));
+        }
+        let rows: HashSet<_> = exported.lines().collect();
+        for outcome in [Outcome::Acknowledged, Outcome::Failed] {
+            for attempt in self.attempts("", outcome)? {
+                let (row, is_stored) = (&attempt.row, rows.contains(attempt.row.as_str()));
+                let is_due = outcome == Outcome::Acknowledged && attempt.ended_at < at;
+                ensure!(is_stored || !is_due, "the state at {at:?} lacks {row}");
+                ensure!(
+                    !is_stored || attempt.began_at <= at,
+                    "the state at {at:?} has {row}"
+                );
+            }
+        }
+        Ok(Ok(rows.len()))
+    }
+
     fn attempts(&self, prefix: &str, outcome: Outcome) -> Result<Vec<Attempt>> {
         let mut attempts = Vec::new();
         for entry in fs::read_dir(self.0.journals())? {
@@ -139,6 +167,7 @@ fn parse(client: &str, line: &str) -> Option<Attempt> {
     Some(Attempt {
         ended_at: Duration::from_secs_f64(words.next()?.parse().ok()?),
         row: format!("{client}|{}", words.next()?),
+        began_at: Duration::from_secs_f64(words.next()?.parse().ok()?),
         outcome: match words.next()? {
             "acknowledged" => Outcome::Acknowledged,
             "read-only" => Outcome::ReadOnly,

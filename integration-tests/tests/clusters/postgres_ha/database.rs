@@ -146,6 +146,21 @@ impl Database {
         Ok(())
     }
 
+    /// Schedules backups to the directory `sets`, and waits for the first base.
+    pub(crate) fn start_backups(&self) -> Result<()> {
+        self.type_in(
+            "swarmlet cluster update --backup-to $PWD/sets; swarmlet cluster backups run",
+        )?;
+        self.wait_for_base()
+    }
+
+    pub(crate) fn wait_for_base(&self) -> Result<()> {
+        wait_until(RECOVERY_LIMIT, "a base", || {
+            self.type_in(r#"swarmlet cluster inspect | grep -E '"HasBase": ?true'"#)
+                .map(|_| Some(()))
+        })
+    }
+
     pub(crate) fn wait_until_healthy(&self) -> Result<()> {
         wait_until(RECOVERY_LIMIT, "three healthy members", || {
             self.check_health().map(Some)

@@ -8,7 +8,8 @@
 //! | 5 | worker | all |
 //!
 //! After each round of faults, the cluster must converge without help, and have every acknowledged row. Before the
-//! first round and after the last, all hosts lose power at once.
+//! first round and after the last, all hosts lose power at once. At the end, the continuous backup must give the state at
+//! random moments.
 
 mod fault;
 mod nemesis;
@@ -20,7 +21,7 @@ use std::{
 };
 
 use anyhow::{Context, Result, ensure};
-use swarmlet_integration_tests::{seed, wait_until};
+use swarmlet_integration_tests::{Dice, seed, wait_until};
 
 use self::{nemesis::Nemesis, usage::Usage};
 use super::{
@@ -30,6 +31,9 @@ use super::{
 
 /// Shorter than the progress deadline of an update, which the faults may hold up for a whole round.
 const ROUND: Duration = Duration::from_secs(420);
+
+/// How many moments are exported at the end.
+const EXPORTS: u32 = 10;
 
 /// Commits no longer wait for the standby. Patroni and the health checks work as before.
 const MAKE_ASYNCHRONOUS: &str =
@@ -42,6 +46,7 @@ struct Figures {
     usage: Vec<Usage>,
     checked_rows: usize,
     primary_changes: u64,
+    exports: String,
 }
 
 #[test]
@@ -63,9 +68,14 @@ fn soak() {
         database.type_in(MAKE_ASYNCHRONOUS).unwrap();
     }
     let clients = Clients::start(&database).unwrap();
+    database.start_backups().unwrap();
     let nemesis = Nemesis::new(&database, seed, &directory).unwrap();
     let (mut figures, since) = (Figures::default(), now());
-    let result = run(&database, &clients, &nemesis, minutes, &mut figures);
+    let mut result = run(&database, &clients, &nemesis, minutes, &mut figures);
+    if result.is_ok() {
+        result = export_moments(&database, &clients, since, seed)
+            .map(|exports| figures.exports = exports);
+    }
 
     let verdict = result.as_ref().map_or_else(
         |error| format!("FAILED: {error:#}"),
@@ -90,6 +100,7 @@ fn run(
     recover(database, clients, nemesis, figures)?;
     let end = Instant::now() + Duration::from_secs(60 * minutes);
     figures.usage.push(Usage::measure(database)?);
+    nemesis.lose_the_destination()?;
     while Instant::now() < end {
         nemesis.run_until(end.min(Instant::now() + ROUND))?;
         recover(database, clients, nemesis, figures)?;
@@ -108,6 +119,31 @@ fn run(
     let verify = "swarmlet volume verify shop_db-1 soak.backup";
     database.type_in(&format!("{}\n{verify}", fault::BACKUP))?;
     Ok(())
+}
+
+/// A moment may be refused only if it is outside the ranges that the cluster shows, and a gap was reported.
+fn export_moments(
+    database: &Database,
+    clients: &Clients,
+    since: Duration,
+    seed: u64,
+) -> Result<String> {
+    database.wait_for_base()?;
+    let (dice, span, mut refused) = (Dice::new(seed), now().saturating_sub(since), 0);
+    for _ in 0..EXPORTS {
+        let moment = since + dice.seconds(0, span.as_millis().try_into()?) / 1000;
+        if let Err(refusal) = clients.check_export(moment)? {
+            let findings = database.type_in("swarmlet doctor || :")?;
+            let is_gap = refusal.contains("cannot be restored") && findings.contains("has a gap");
+            ensure!(is_gap, "the state at {moment:?}: {refusal}");
+            refused += 1;
+        }
+    }
+    ensure!(refused < EXPORTS / 2, "{refused} moments are in gaps");
+    Ok(format!(
+        "{} exact, {refused} refused for a reported gap",
+        EXPORTS - refused
+    ))
 }
 
 /// Waits for the cluster after its faults have ended, and checks the rows.
@@ -169,6 +205,7 @@ impl Figures {
                 "writes that a standby refused",
                 clients.count("", Outcome::ReadOnly)?.to_string(),
             ),
+            ("exports of random moments", self.exports.clone()),
             ("pauses of all clients over 2 s", summarize(outages)),
             (
                 "convergence after a round",

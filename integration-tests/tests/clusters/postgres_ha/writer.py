@@ -1,6 +1,6 @@
 """Two clients that insert numbered rows through `db`: one keeps its connection, and one connects for each row.
 
-Each appends `TIME NUMBER OUTCOME` to a file outside of the host. A statement has no time limit, because a cancelled
+Each appends `END NUMBER START OUTCOME` to a file outside of the host. A statement has no time limit, because a cancelled
 commit counts as a success. So a connection that is never reset shows as a client that stops writing.
 """
 
@@ -17,6 +17,7 @@ def write(kind, pause):
     journal = open(f"/journals/{client}", "a", buffering=1)
     connection = None
     for number in range(sys.maxsize):
+        start = time.time()
         try:
             connection = connection or psycopg2.connect(os.environ["DATABASE_URL"], connect_timeout=2)
             connection.autocommit = True
@@ -26,7 +27,7 @@ def write(kind, pause):
             outcome = "read-only"
         except psycopg2.Error as error:
             outcome = "failed: " + " ".join(str(error).split())
-        journal.write(f"{time.time():.3f} {number} {outcome}\n")
+        journal.write(f"{time.time():.6f} {number} {start:.6f} {outcome}\n")
         if connection and (kind == "new" or outcome != "acknowledged"):
             connection.close()
             connection = None

@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail, ensure};
 use swarmlet_aws_fake::FakeAws;
 use swarmlet_integration_tests::{
-    CLIENT, Host, Image, Namespace, Output, Pid, swarmlet_binary, wait_until,
+    CLIENT, Host, Image, Namespace, Output, Pid, busy, swarmlet_binary, wait_until,
 };
 
 use crate::cluster::{Cluster, LATER, json_lines, text};
@@ -69,6 +69,8 @@ const FORGET_IMAGE: &str = "docker images | awk '/stored-web|swarmlet/ { print $
 pub(super) struct Shop {
     aws: FakeAws,
     instances: Vec<String>,
+    /// Further variables for each line.
+    pub(super) variables: String,
     pub(super) cluster: Cluster,
     /// What `swarmlet` means in a typed line.
     pub(super) program: PathBuf,
@@ -86,6 +88,35 @@ impl Shop {
             let changes = ["ENV PGDATA=/var/lib/postgresql/data"];
             derive_image(host, ("databases", IMAGE), (&scripts, "/image"), &changes)?;
         }
+        Self::on(cluster, database)
+    }
+
+    /// As [`new`](Self::new), with a whole Debian and this version of PostgreSQL.
+    pub(super) fn with_postgresql(version: u8, hosts: u8) -> Result<Self> {
+        busy();
+        let cluster = Cluster::of(hosts)?;
+        cluster.hosts.import(&Image::debian_with_patroni(13)?)?;
+        let scripts = format!("{ROOT}/integration-tests/tests/clusters/recovery/image");
+        let home = format!("/var/cache/swarmlet-tests/postgresql-{version}");
+        let path = format!(
+            "ENV PATH={home}/bin:/usr/lib/postgresql/17/bin:/usr/sbin:/usr/bin LANG=C.UTF-8"
+        );
+        let changes = ["ENV PGDATA=/var/lib/postgresql/data", &path];
+        for host in cluster.hosts.iter() {
+            derive_image(host, ("debian-13", IMAGE), (&scripts, "/image"), &changes)?;
+            // Debian has version 17.
+            if version != 17 {
+                let copy = format!(
+                    "tar -c {home} | docker run --name pattern --interactive --network none {IMAGE} tar -x -C /
+                     docker commit --change 'CMD []' pattern {IMAGE}; docker rm pattern"
+                );
+                host.run("sh", &["-ec", &copy])?.success()?;
+            }
+        }
+        Self::on(cluster, &POSTGRES)
+    }
+
+    fn on(cluster: Cluster, database: &'static Database) -> Result<Self> {
         let bound = cluster
             .hosts
             .client()
@@ -100,6 +131,7 @@ impl Shop {
         Ok(Self {
             aws,
             instances,
+            variables: String::new(),
             cluster,
             program: swarmlet_binary()?,
             database,
@@ -231,8 +263,9 @@ impl Shop {
     fn script(&self, number: usize, line: &str) -> String {
         let (url, id) = (self.aws.url(), &self.instances[number]);
         format!(
-            "unset ${{!AWS_*}}; export AWS_ENDPOINT_URL={url} AWS_EC2_METADATA_SERVICE_ENDPOINT={url}/{id}
+            "unset ${{!AWS_*}}; export AWS_ENDPOINT_URL={url} AWS_EC2_METADATA_SERVICE_ENDPOINT={url}/{id} {}
              PATH='{}':$PATH; cd '{}'; set -eo pipefail; {}",
+            self.variables,
             self.program.parent().unwrap().display(),
             self.directory.display(),
             line.replace("10.0.0.", "10.99.0.")

@@ -1,8 +1,9 @@
 //! How each fault begins and ends.
 
-use std::time::Duration;
+use std::{fs, time::Duration};
 
 use anyhow::Result;
+use rustix::fs::{CWD, RenameFlags, renameat_with};
 use swarmlet_integration_tests::{Host, Pid, Signal, swarmlet_binary, wait_until};
 
 use crate::{
@@ -38,6 +39,8 @@ pub(super) enum Fault {
     UpdateDatabase,
     UpdateEtcd,
     Backup,
+    /// Nothing can be read or written at the destination of backups.
+    DestinationOutage,
 }
 
 /// Whether a command succeeded. The other fault may rightly prevent that.
@@ -47,7 +50,7 @@ pub(super) enum Effect {
 }
 
 impl Fault {
-    pub(super) const ALL: [Self; 14] = [
+    pub(super) const ALL: [Self; 15] = [
         Self::KillDaemon,
         Self::KillBalancer,
         Self::KillEngine,
@@ -62,6 +65,7 @@ impl Fault {
         Self::UpdateDatabase,
         Self::UpdateEtcd,
         Self::Backup,
+        Self::DestinationOutage,
     ];
 
     pub(super) const HOST_LOSSES: [Self; 3] = [Self::FullCut, Self::OneWayCut, Self::PowerCut];
@@ -139,6 +143,17 @@ impl Fault {
                 command = database.type_in("swarmlet service update --force --detach etcd")
             }
             Self::Backup => command = database.type_in(BACKUP),
+            // An exchange leaves no moment in which the leader could create the directory anew.
+            Self::DestinationOutage => {
+                let (sets, file) = (
+                    database.project().join("sets"),
+                    database.project().join("no-directory"),
+                );
+                fs::write(&file, "")?;
+                renameat_with(CWD, &sets, CWD, &file, RenameFlags::EXCHANGE)?;
+                (0..3).for_each(|_| hold());
+                renameat_with(CWD, &sets, CWD, &file, RenameFlags::EXCHANGE)?;
+            }
         }
         Ok(command.map_or_else(Effect::Refused, |_| Effect::Done))
     }

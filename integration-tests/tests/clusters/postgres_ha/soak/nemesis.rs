@@ -66,6 +66,15 @@ impl<'a> Nemesis<'a> {
         })
     }
 
+    /// Each run has at least this outage of the destination, during a failover.
+    pub(super) fn lose_the_destination(&self) -> Result<()> {
+        let (host, lost) = (&self.database.cluster.hosts[0], std::sync::OnceLock::new());
+        self.inject(Fault::DestinationOutage, host, host, || {
+            _ = lost.get_or_init(|| self.lose_the_primary())
+        })?;
+        lost.into_inner().unwrap_or(Ok(()))
+    }
+
     /// All hosts lose power at the same moment, and boot.
     pub(super) fn cut_all_power(&self) -> Result<()> {
         let cluster = &self.database.cluster;
@@ -146,7 +155,10 @@ impl<'a> Nemesis<'a> {
     fn inject(&self, fault: Fault, host: &Host, peer: &Host, hold: impl Fn()) -> Result<()> {
         let mut kind = format!("{fault:?}");
         let name = match fault {
-            Fault::UpdateDatabase | Fault::UpdateEtcd | Fault::Backup => kind.clone(),
+            Fault::UpdateDatabase
+            | Fault::UpdateEtcd
+            | Fault::Backup
+            | Fault::DestinationOutage => kind.clone(),
             Fault::PartialCut => format!("{kind} {} {}", host.name(), peer.name()),
             _ => format!("{kind} {}", host.name()),
         };
