@@ -236,6 +236,7 @@ mod tests {
             incomplete: None,
             is_partial_copy: false,
             filled_at: None,
+            abandoned_copy: None,
             last_backup,
         };
         let backup = LastBackup {

@@ -164,6 +164,12 @@ pub(crate) struct VolumeRestoreArgs {
     #[arg(long, value_name = "PATH", value_parser = PathBufValueParser::new().try_map(inner_path))]
     #[arg(conflicts_with_all = ["node", "load", "load_with", "skip_failed", "allow_empty", "no_safety_dump"])]
     pub(crate) path: Option<PathBuf>,
+    /// Add the files that only the unused copy on this node has, instead of reading a backup
+    ///
+    /// Use it when a lost host has returned. No file is overwritten, and no task stops.
+    #[arg(long, value_name = "NODE", value_parser = NonEmptyStringValueParser::new())]
+    #[arg(conflicts_with_all = ["location", "set", "at", "from", "path", "node", "load", "load_with"])]
+    pub(crate) add_missing_from: Option<String>,
     /// Use the backup of this other volume
     #[arg(long, value_name = "VOLUME", value_parser = NonEmptyStringValueParser::new(), help_heading = "The backup")]
     pub(crate) from: Option<String>,

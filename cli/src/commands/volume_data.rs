@@ -118,7 +118,7 @@ pub(super) async fn run(command: VolumeDataCommand, client: &Client) -> Result<(
 }
 
 async fn after_interruption(args: &VolumeRestoreArgs, client: &Client) -> &'static str {
-    if args.path.is_some() {
+    if args.path.is_some() || args.add_missing_from.is_some() {
         "The restore was interrupted. Each file has its old or its restored content: to finish, repeat the command"
     } else if loads_primary(&args.saved.volume, client).await {
         "The restore continues, because it is already replacing the data: to follow it, run `swarmlet volume ls`"

@@ -35,6 +35,7 @@ pub(super) async fn restore(args: &VolumeRestoreArgs, client: &Client) -> Result
             .as_ref()
             .map(|path| path.as_os_str().as_encoded_bytes().to_vec()),
         from: args.from.clone(),
+        missing_from: args.add_missing_from.clone(),
         node: args.node.clone(),
         load: args.load.clone(),
         replace: args.yes,
@@ -186,7 +187,7 @@ async fn attempt(
         || request.is_rehearsal
         || request.set.is_some()
         || request.load_with.is_some();
-    let answer = if request.at.is_some() {
+    let answer = if request.at.is_some() || request.missing_from.is_some() {
         call(client.volume_data().rewind(frames)).await?
     } else if is_retrieval {
         call(client.volume_data().retrieve(frames)).await?

@@ -52,6 +52,7 @@ fn volumes(state: &State, index: Version, at: Timestamp) -> Vec<Volume> {
             incomplete: None,
             is_partial_copy: false,
             filled_at: None,
+            abandoned_copy: None,
             last_backup: None,
             identity: None,
         })

@@ -154,10 +154,12 @@ fn hand_over(
     };
     let mut changed = Vec::new();
     for name in &operation.volumes {
+        let abandoned = volume::abandoned_by_restore(state, name, target);
         changed.extend(volume_report::give_up(state, name));
         let identity = &step.identities[name];
         changed.extend(volume::give(state, change, name, target, identity));
         if operation.kind == OperationKind::Restore {
+            volume::set_abandoned_copy(state, name, abandoned);
             volume::set_data(state, name, operation.data.unwrap_or(change.at));
             changed.extend(super::restored_volume::note(state, change, name));
             changed.extend(members::note_restore(state, change, name));

@@ -10,7 +10,9 @@ use crate::model::{
 };
 use crate::rules::members::backup_record;
 use crate::rules::volume::user;
-use crate::rules::{AGREEING_STAMPS, FILLED_VOLUMES, RECOVERY, is_in_force, stamps};
+use crate::rules::{
+    ABANDONED_COPIES, AGREEING_STAMPS, FILLED_VOLUMES, RECOVERY, is_in_force, stamps,
+};
 use crate::state::State;
 
 /// Records that the node of a task has the data of its volumes, except for those that already have a node.
@@ -36,6 +38,7 @@ pub(super) fn settle(state: &mut State, change: Change, task: &Task) -> Vec<Chan
             incomplete: None,
             is_partial_copy: false,
             filled_at: None,
+            abandoned_copy: None,
             last_backup: None,
             identity: state
                 .reported_volume(&node.id, name)
@@ -89,6 +92,9 @@ pub(super) fn give(
         last_backup: continued.and_then(|volume| volume.last_backup.clone()),
         incomplete: before.and_then(|volume| volume.incomplete.clone()),
         is_partial_copy: before.is_some_and(|volume| volume.is_partial_copy),
+        abandoned_copy: before
+            .and_then(|volume| volume.abandoned_copy.clone())
+            .filter(|copy| copy != identity),
         filled_at: before
             .filter(|_| is_in_force(state, FILLED_VOLUMES))
             .map(Volume::filled),
@@ -149,6 +155,25 @@ pub(super) fn set_data(state: &mut State, name: &str, data: Timestamp) {
     if let Some(volume) = volume.filter(|it| is_recorded && it.data() != data) {
         let volume = Arc::make_mut(volume);
         (volume.data_since, volume.last_backup) = (Some(data), None);
+    }
+}
+
+/// The copy that a restore on `target` leaves behind on a node that is not ready.
+pub(super) fn abandoned_by_restore(state: &State, name: &str, target: &NodeId) -> Option<String> {
+    let volume = state
+        .volume(name)
+        .filter(|_| is_in_force(state, ABANDONED_COPIES))?;
+    let is_lost = volume.node != *target && !state.node(&volume.node).is_some_and(Node::is_ready);
+    volume
+        .identity
+        .clone()
+        .filter(|_| is_lost && !volume.is_lost())
+}
+
+/// Records it, right after the volume was [given](give) to that target.
+pub(super) fn set_abandoned_copy(state: &mut State, name: &str, copy: Option<String>) {
+    if let Some(volume) = state.volumes.get_mut(name).filter(|_| copy.is_some()) {
+        Arc::make_mut(volume).abandoned_copy = copy;
     }
 }
 

@@ -74,6 +74,7 @@ fn data(version: Version, node: NodeId) -> Volume {
         incomplete: None,
         is_partial_copy: false,
         filled_at: None,
+        abandoned_copy: None,
         last_backup: None,
         identity: None,
     }

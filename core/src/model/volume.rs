@@ -62,6 +62,9 @@ pub struct Volume {
     /// When it was [filled](Self::filled), if that was not at `created_at`.
     #[serde(skip)]
     pub filled_at: Option<Timestamp>,
+    /// The identity of the copy that tasks used until its host was lost, and a restore gave the volume to another one.
+    #[serde(skip)]
+    pub abandoned_copy: Option<String>,
 }
 
 /// Says that the members of a service have only a part of their data, or none.

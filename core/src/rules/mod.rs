@@ -78,6 +78,9 @@ pub(crate) const AWAITED_DUMPS: u32 = 6;
 /// The schema in which a service remembers its former primaries.
 pub(crate) const DEPOSED_PRIMARIES: u32 = 6;
 
+/// The schema in which a volume remembers the copy of its lost host.
+pub(crate) const ABANDONED_COPIES: u32 = 6;
+
 /// Whether every manager applies the rules that came with this schema.
 pub(crate) fn is_in_force(state: &State, schema: u32) -> bool {
     let cluster = state.cluster();

@@ -142,3 +142,40 @@ fn shared_storage_is_backed_up_and_refills_staging_while_another_volume_is_broke
     );
     finish(&cluster);
 }
+
+#[test]
+fn a_lost_host_returns_with_the_uploads_since_the_backup() {
+    let cluster = start();
+    let (first, second) = (&cluster.hosts[0], &cluster.hosts[1]);
+    on(
+        first,
+        r#"s node update --availability pause host1
+        create web --replicas 2 --mount source=shop_uploads,target=/www/media --label swarmlet.backup.shop_uploads=live
+        s node update --availability active host1
+        s doctor | grep 'all 2 replicas of service web depend on host2'
+        inside web "$fill"; schedule
+        inside web 'mkdir new; echo late >new/photo; echo edited >images/old'"#,
+    );
+    cluster.hosts.disconnect(second).unwrap();
+    on(
+        first,
+        r#"for _ in $(seq 60); do s node ls | grep -q Down && break; sleep 1; done
+        for _ in $(seq 10); do s volume restore --yes shop_uploads && break; sleep 3; done
+        inside web 'test ! -e new; echo newest >images/logo.png'
+        refused 'not ready' s volume restore shop_uploads --add-missing-from host2"#,
+    );
+    cluster.hosts.connect(second).unwrap();
+    cluster.all_ready().unwrap();
+    on(
+        first,
+        r#"for _ in $(seq 30); do s service ps web | grep -q 'host2.*Shutdown  *Running' || break; sleep 1; done
+        s doctor | grep 'host2 has returned with a copy of volume shop_uploads'
+        refused 'no unused copy' s volume restore shop_uploads --add-missing-from host1
+        says 'Added 1 file ' s volume restore shop_uploads --add-missing-from host2
+        says 'Added 0 files' s volume restore shop_uploads --add-missing-from host2
+        test "$(inside web 'cat new/photo images/old images/logo.png' | xargs)" = 'late old newest'
+        s volume rm --node host2 shop_uploads
+        for _ in $(seq 30); do s doctor | grep -q 'has returned' || exit 0; sleep 1; done; exit 1"#,
+    );
+    finish(&cluster);
+}

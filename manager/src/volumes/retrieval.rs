@@ -3,15 +3,17 @@
 use std::io::{self, BufReader};
 
 use swarmlet_core::model::{Operation, OperationAction as Action, OperationPhase as Phase};
-use swarmlet_core::operations::live::{plan_export, plan_path_restore};
+use swarmlet_core::operations::live::{plan_export, plan_missing_files, plan_path_restore};
 use swarmlet_proto::bulk::Outlet;
 use swarmlet_proto::v1;
 use swarmlet_proto::v1::volume_request::Kind;
 
 use super::driver::new_operation;
-use super::node::recorded;
+use super::node::{any_copy, recorded};
 use super::opened::{Opened, send};
-use super::{Result, VolumeDone, VolumeError, Volumes, blocking, failed, file_count, size};
+use super::{
+    Result, VolumeDone, VolumeError, Volumes, blocking, failed, file_count, named_node, size,
+};
 
 impl Volumes {
     /// Without a path in the request, it writes all files of the backup over those of the volume.
@@ -50,6 +52,7 @@ impl Volumes {
             path: asked.path.clone().unwrap_or_default(),
             linked: asked.linked.clone(),
             overwrites: asked.replace,
+            keeps_existing: false,
         };
         let found = node
             .ask(recorded(&state, name, Kind::HasPath(wanted.path.clone())))
@@ -78,6 +81,43 @@ impl Volumes {
             format!("Restored {what} from {origin}: {files}, {bytes}.{remark}"),
             Vec::new(),
         ))
+    }
+
+    /// Copies the files that a volume lacks from its unused copy on another node. No file changes, and no task stops.
+    pub(super) async fn add_missing(&self, name: &str, from: &str) -> Result<VolumeDone> {
+        let state = self.free(name).await?;
+        let other = named_node(&state, from)?;
+        let (plan, home, identity) = plan_missing_files(&state, name, other)?;
+        let (mut source, mut target) = (
+            self.connect(&other.id).await?,
+            self.connect(&home.id).await?,
+        );
+        let lock = self
+            .begin(new_operation(plan, Operation::MAX_STOP)?)
+            .await?;
+        let wanted = v1::VolumePath {
+            keeps_existing: true,
+            ..v1::VolumePath::default()
+        };
+        let restore = v1::VolumeRequest {
+            operation: lock.operation.id.to_string(),
+            ..recorded(&state, name, Kind::RestorePath(wanted))
+        };
+        let pack = v1::VolumeRequest {
+            identity: Some(identity),
+            ..any_copy(name, Kind::Pack(v1::VolumePack { stopped: true }))
+        };
+        source.send(pack).await?;
+        let files = Box::new(source.link.input.reader());
+        let added = lock.run(send(&mut target, restore, files)).await?;
+        // The result stands, even if the lock ends only with its lease.
+        drop(lock.take(Action::Succeed, Phase::Succeeded).await);
+        let (files, bytes, host) = (file_count(added.files), size(added.bytes), &source.hostname);
+        let summary = format!(
+            "Added {files} ({bytes}) to volume {name} from its copy on {host}. Check them, then delete that copy with \
+             `swarmlet volume rm --node {host} {name}`."
+        );
+        Ok(VolumeDone::new(summary, Vec::new()))
     }
 
     pub(super) async fn export(&self, opened: Opened, client: &Outlet) -> Result<VolumeDone> {

@@ -189,6 +189,11 @@ async fn restore(volumes: Volumes, mut link: Link) -> Result<v1::VolumeDone> {
     let asked: v1::RestoreVolumeRequest = link.input.message().await.map_err(failed)?;
     let mut volumes = volumes.waiting(asked.max_wait_ms);
     volumes.is_answered = asked.is_answered;
+    if let Some(node) = &asked.missing_from {
+        return Box::pin(volumes.add_missing(&asked.name, node))
+            .await
+            .map(message);
+    }
     let key = match &asked.key {
         Some(text) => text.parse::<Key>().map_err(failed)?,
         None => (volumes.key)(&volumes.raft.state())?,

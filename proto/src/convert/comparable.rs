@@ -124,8 +124,9 @@ const LATER: &[(u32, &Path)] = &[
     (4, &[500, 452]),
     // volumes.incomplete. It has no feature: only services with a primary check get it.
     (5, &[500, 620]),
-    // volumes.filled_at_ms. It has no feature: `apply` sets it only once schema 6 is in use.
+    // volumes.filled_at_ms and abandoned_copy. They have no feature: `apply` sets them only once schema 6 is in use.
     (6, &[500, 700]),
+    (6, &[500, 701]),
     // services.primary.awaits_dump and deposed_slots. They have no feature: the leader sets them only once schema 6 is in use.
     (6, &[4, 600, 700]),
     (6, &[4, 600, 701]),

@@ -9,7 +9,7 @@ use super::field::{nested, record};
 use crate::v1;
 
 record!(Volume {
-    name, version, hostname, is_per_node, identity, last_backup, incomplete, is_partial_copy;
+    name, version, hostname, is_per_node, identity, last_backup, incomplete, is_partial_copy, abandoned_copy;
     created_at = created_at_ms, node = node_id, data_since = data_since_ms, outdated_until = outdated_until_ms,
     filled_at = filled_at_ms
 });

@@ -3698,6 +3698,8 @@ pub struct Volume {
     pub is_partial_copy: bool,
     #[prost(uint64, optional, tag = "700")]
     pub filled_at_ms: ::core::option::Option<u64>,
+    #[prost(string, optional, tag = "701")]
+    pub abandoned_copy: ::core::option::Option<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct IncompleteData {
@@ -6924,6 +6926,9 @@ pub struct VolumePath {
     pub linked: ::core::option::Option<::prost::alloc::vec::Vec<u8>>,
     #[prost(bool, tag = "3")]
     pub overwrites: bool,
+    /// Files that exist stay, and are no error.
+    #[prost(bool, tag = "700")]
+    pub keeps_existing: bool,
 }
 /// What a pass of a live backup has found.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -21907,6 +21912,9 @@ pub struct RestoreVolumeRequest {
     /// `set` comes from a question, and not from the user's command.
     #[prost(bool, tag = "701")]
     pub is_set_implied: bool,
+    /// No backup is read: the volume gets the files that only its copy on this node has.
+    #[prost(string, optional, tag = "704")]
+    pub missing_from: ::core::option::Option<::prost::alloc::string::String>,
     /// The state of a continuous backup.
     #[prost(oneof = "restore_volume_request::At", tags = "702, 703")]
     pub at: ::core::option::Option<restore_volume_request::At>,
@@ -22195,7 +22203,7 @@ pub mod volume_data_client {
                 .insert(GrpcMethod::new("swarmlet.v1.VolumeData", "Retrieve"));
             self.inner.streaming(req, path, codec).await
         }
-        /// `Restore` for a request that version 0.5 would misread: one with `at`.
+        /// `Restore` for a request that version 0.5 would misread: one with `at` or `missing_from`.
         pub async fn rewind(
             &mut self,
             request: impl tonic::IntoStreamingRequest<Message = super::BulkFrame>,
@@ -22360,7 +22368,7 @@ pub mod volume_data_server {
             >
             + std::marker::Send
             + 'static;
-        /// `Restore` for a request that version 0.5 would misread: one with `at`.
+        /// `Restore` for a request that version 0.5 would misread: one with `at` or `missing_from`.
         async fn rewind(
             &self,
             request: tonic::Request<tonic::Streaming<super::BulkFrame>>,

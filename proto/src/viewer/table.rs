@@ -129,7 +129,7 @@ pub(super) static MESSAGES: &[&[(u32, Rule)]] = &[
     &[(1, Shown), (2, Shown), (3, Message(123))], // ListCertificatesResponse
     &[(1, Shown), (2, Shown), (3, Shown), (4, Shown), (5, Shown), (6, Shown), (7, Shown), (8, Prose)], // CertificateView
     &[(1, Shown), (2, Message(125)), (100, Message(128)), (180, Message(132)), (450, Message(132)), (490, Prose)], // ListVolumesResponse
-    &[(1, Shown), (2, Shown), (3, Shown), (4, Shown), (5, Shown), (6, Shown), (100, Shown), (450, Shown), (451, Message(127)), (452, Shown), (620, Message(126)), (621, Shown), (700, Shown)], // Volume
+    &[(1, Shown), (2, Shown), (3, Shown), (4, Shown), (5, Shown), (6, Shown), (100, Shown), (450, Shown), (451, Message(127)), (452, Shown), (620, Message(126)), (621, Shown), (700, Shown), (701, Shown)], // Volume
     &[(1, Shown), (2, Shown)], // IncompleteData
     &[(1, Shown), (2, Shown), (3, Shown), (4, Shown), (5, Shown), (6, Prose), (630, Shown)], // LastBackup
     &[(1, Shown), (2, Shown), (3, Message(129)), (4, Shown), (5, Shown), (6, Message(131))], // NodeVolumes

@@ -160,6 +160,8 @@ impl Volumes {
             };
             let existing = if wanted.overwrites {
                 Existing::Overwrite
+            } else if wanted.keeps_existing {
+                Existing::Keep
             } else {
                 Existing::Refuse
             };

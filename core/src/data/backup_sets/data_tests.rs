@@ -69,6 +69,7 @@ fn history(text: &str, present: Option<u64>) -> History {
         incomplete: None,
         is_partial_copy: false,
         filled_at: None,
+        abandoned_copy: None,
         last_backup: None,
     });
     History::new(&listed(text), cluster().as_str(), "my.db", record.as_ref())

@@ -160,6 +160,38 @@ pub fn plan_path_restore<'a>(state: &'a State, name: &str) -> Result<(Plan, &'a 
     Ok((plan, live_node(state, name)?))
 }
 
+/// Plans to add the files that only the copy on `other` has. It returns the volume's node, and the identity of that copy.
+///
+/// # Errors
+/// There is no such copy, or the volume has a database, whose files must match each other.
+pub fn plan_missing_files<'a>(
+    state: &'a State,
+    name: &str,
+    other: &Node,
+) -> Result<(Plan, &'a Node, String), Refused> {
+    let (plan, home) = plan_path_restore(state, name)?;
+    let host = &other.description.hostname;
+    let copy = state
+        .reported_volume(&other.id, name)
+        .filter(|_| other.id != home.id);
+    let has_dump = matches!(marked(state).get(name), Some(BackupMethod::Dump(_)));
+    let reason = match copy {
+        _ if has_dump => format!("volume {name} has a database, which cannot take single files"),
+        None => {
+            format!("{host} has no unused copy of volume {name}: see `swarmlet volume ls --copies`")
+        }
+        Some(_) if !other.is_ready() => format!("node {host} is not ready: see `swarmlet node ls`"),
+        Some(_) if home.description.schema < crate::rules::ABANDONED_COPIES => {
+            format!(
+                "the version of swarmlet on {} cannot add files: upgrade it",
+                home.description.hostname
+            )
+        }
+        Some(copy) => return Ok((plan, home, copy.identity.clone())),
+    };
+    Err(Refused(reason))
+}
+
 /// Plans an operation that only [keeps the sets](crate::backup_sets::is_being_read) while a backup is exported.
 #[must_use]
 pub fn plan_export() -> Plan {

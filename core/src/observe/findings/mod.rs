@@ -11,6 +11,7 @@
 
 mod aws;
 mod data;
+mod hosts_of_data;
 mod inner_volumes;
 mod nodes;
 mod ports;
@@ -97,10 +98,12 @@ pub fn all(state: &State, now: Timestamp) -> Vec<Finding> {
         found.extend(ports::bypassing(state, service));
         found.extend(inner_volumes::find(state, service));
         found.extend(data::unchecked_dumps(service));
+        found.extend(hosts_of_data::single_host(state, service));
     }
     found.extend(ports::public_metrics(state));
     found.extend(data::find(state, now));
     found.extend(wal::find(state, now));
+    found.extend(hosts_of_data::returned_copies(state, now));
     let shared = crate::losses::stacks::shared_databases(state).into_iter();
     found.extend(shared.map(|(text, remedy)| FindingLevel::Warning.of("volumes", text, remedy)));
     found.extend(aws::find(state, now));

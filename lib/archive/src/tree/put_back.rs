@@ -30,6 +30,8 @@ pub enum Existing {
     Refuse,
     /// They get the content of the selection.
     Overwrite,
+    /// They stay as they are.
+    Keep,
 }
 
 /// Whether `path` below `directory` is anything but an empty directory.
@@ -58,6 +60,9 @@ impl Selection {
                 if make_directory(target.parent(&inside)?, &inside, &entry.properties)? {
                     created.push((inside, entry.properties));
                 }
+                continue;
+            }
+            if existing == Existing::Keep && file_type(&target, &inside)?.is_some() {
                 continue;
             }
             let first = Inside::new(first_names.entry(offset).or_insert(path))?;
@@ -149,7 +154,7 @@ impl Selection {
 }
 
 fn rename(parent: BorrowedFd<'_>, from: &[u8], to: &[u8], existing: Existing) -> Result<(), Errno> {
-    if existing == Existing::Refuse {
+    if existing != Existing::Overwrite {
         match fs::renameat_with(parent, from, parent, to, RenameFlags::NOREPLACE) {
             // NFS lacks the flag. The kernel reports an existing name before that.
             Err(Errno::INVAL) => {}

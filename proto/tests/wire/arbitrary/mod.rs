@@ -496,6 +496,7 @@ fn volume() -> impl Strategy<Value = Volume> {
             outdated_until: note.as_ref().map(|it| it.backup.at),
             is_partial_copy: note.is_none(),
             filled_at: note.as_ref().map(|it| it.data),
+            abandoned_copy: note.as_ref().map(|note| note.volume.clone()),
             incomplete: note.as_ref().map(|note| IncompleteData {
                 since: note.data,
                 is_partly_loaded: note.backup.is_dump,
