@@ -8,6 +8,8 @@
 # replay-dump prints its dump
 # Users may drop the database `postgres`. CREATE DATABASE waits 5 s for sessions in its template, and these are brief.
 export PGDATABASE=template1 PGAPPNAME=swarmlet-backup
+# The owner of a database must not choose which functions the superuser calls.
+PGOPTIONS="$PGOPTIONS -c search_path=pg_catalog"
 
 # The time comes before the position, so every commit that was acknowledged by then is before that position. With
 # synchronous_commit=off, the WAL writer may need three rounds for one.
@@ -66,9 +68,10 @@ in_each_database() {
     done
 }
 
+# A line break in a name would let its owner add lines of other kinds.
 print_unlogged() {
-    in_each_database "SELECT format('unlogged %I.%s', current_database(), oid::regclass) FROM pg_class
-        WHERE relpersistence = 'u' AND relkind = 'r' ORDER BY 1 LIMIT 21"
+    in_each_database "SELECT regexp_replace(format('unlogged %I.%s', current_database(), oid::regclass), '[[:cntrl:]]', '?', 'g')
+        FROM pg_class WHERE relpersistence = 'u' AND relkind = 'r' ORDER BY 1 LIMIT 21"
 }
 
 # Other settings could make a replay archive, wait or connect. These two decide how its dump reads.
