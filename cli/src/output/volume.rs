@@ -141,11 +141,11 @@ impl ShownVolume {
         let Some((first, last)) = self.restorable.first().zip(self.restorable.last()) else {
             return String::new();
         };
-        let gaps = match self.restorable.len() - 1 {
-            0 => String::new(),
-            gaps => format!(", with {}", super::counted(gaps, "gap")),
+        let parts = match self.restorable.len() {
+            1 => String::new(),
+            ranges => format!(", in {ranges} ranges"),
         };
-        format!("{} to {}{gaps}", first.from, last.to)
+        format!("{} to {}{parts}", first.from, last.to)
     }
 
     /// Whether the data is on the node with this host name or identifier.

@@ -47,6 +47,7 @@ impl BackupSchedules for ScheduleService {
                     "--backup-to none turns off scheduled backups: remove the other --backup flags",
                 ));
             }
+            self.keep_images(&state).await;
             change(&self.0, |_| Ok(None)).await?;
             return Ok(self.shown());
         }
@@ -108,6 +109,14 @@ impl BackupSchedules for ScheduleService {
             }
             Ok(changed)
         };
+        let known = state.backup_schedule().map(|known| &known.destination);
+        if settings
+            .destination
+            .as_ref()
+            .is_some_and(|new| Some(new) != known)
+        {
+            self.keep_images(&state).await;
+        }
         change(&self.0, edit).await?;
         let mut shown = self.shown();
         shown.get_mut().created_directory = created_directory;
@@ -191,6 +200,15 @@ impl BackupSchedules for ScheduleService {
 }
 
 impl ScheduleService {
+    /// The bases at the present destination stay, and so must their images.
+    async fn keep_images(&self, state: &State) {
+        for command in swarmlet_core::wal::keep_images(state) {
+            if let Err(refused) = crate::propose::one(&self.0, command).await {
+                tracing::warn!(?refused, "the image of a base is already lost");
+            }
+        }
+    }
+
     async fn state(&self) -> Result<Arc<State>, Status> {
         let state = self.0.linearizable().await;
         state.map_err(|error| status::of_read(&error))

@@ -274,7 +274,7 @@ async fn restore_stored(
         return Box::pin(volumes.restore_at(asked, target, (&given, key), consume)).await;
     }
     let is_chosen = (asked.set.is_some() && !asked.is_set_implied)
-        || asked.from.is_some()
+        || asked.from.as_ref().is_some_and(|from| *from != asked.name)
         || backup_sets::names_object(&given);
     if is_chosen || asked.is_export || asked.is_rehearsal || asked.path.is_some() {
         return restore_saved(volumes, key, given, asked).await;

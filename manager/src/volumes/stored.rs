@@ -143,7 +143,17 @@ impl Volumes {
             asked.from.as_ref().unwrap_or(&asked.name),
             store.sets(prefix).await?,
         );
-        check_stored(&sets, prefix, &backup_name(&self.raft.state(), name), asked)?;
+        let state = self.raft.state();
+        let has_wal = swarmlet_core::wal::status(&state, name)
+            .is_some_and(|status| !status.ranges.is_empty());
+        match check_stored(&sets, prefix, &backup_name(&state, name), asked) {
+            Err(_) if has_wal => {
+                return Err(failed(format_args!(
+                    "volume {name} has no dump in {prefix}: to use its continuous backup, pass --at with a time or latest"
+                )));
+            }
+            checked => checked?,
+        }
         let history = self.history_in(&sets, prefix, name)?;
         let is_chosen = (asked.set.is_some() && !asked.is_set_implied) || asked.from.is_some();
         if !is_chosen && !asked.is_export && !asked.is_rehearsal && asked.path.is_none() {

@@ -27,10 +27,12 @@ pub(super) async fn history(args: StackHistoryArgs, client: &Client) -> Result<(
         existing(client, &stack).await?;
         eprintln!("The history of stack {stack} begins with its next `swarmlet stack deploy`.");
     }
-    let services = client.services().await?;
-    let can_rewind = services
-        .iter()
-        .any(|service| service.spec.continuous_sources().next().is_some());
+    // The history is listed without a leader, too.
+    let schedule = crate::commands::backup_schedule::inspect(client)
+        .await
+        .ok()
+        .flatten();
+    let can_rewind = schedule.is_some_and(|(schedule, _)| !schedule.wal.is_empty());
     let rows = history.iter().map(|(one, fields)| {
         let mut row = DeploymentRow::new(one, fields, now());
         row.shows_before = can_rewind;

@@ -64,9 +64,16 @@ pub(super) fn needless(state: &State, name: &str, backup_at: Option<Timestamp>) 
 /// Why a restore must say which state it means.
 pub(super) fn lacks_time(state: &State, name: &str) -> Option<String> {
     let is_archived = wal::archived(state).contains(&backup_name(state, name));
-    let earliest = wal::status(state, name).and_then(|status| status.ranges.first());
-    let range = earliest.map_or(String::new(), |range| {
-        format!(" from {} on, or a duration such as 10m", range.from)
+    let ranges = wal::status(state, name).and_then(|status| status.ranges.split_last());
+    let range = ranges.map_or(String::new(), |(last, earlier)| {
+        let earlier = earlier
+            .iter()
+            .map(|range| format!(" from {} to {}, or", range.from, range.to));
+        format!(
+            "{} from {} on, or a duration such as 10m",
+            String::from_iter(earlier),
+            last.from
+        )
     });
     (is_archived && wal::has_data(state, name)).then(|| {
         format!(

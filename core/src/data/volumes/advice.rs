@@ -54,7 +54,13 @@ fn restore_advice(state: &State, name: &str) -> Option<String> {
         _ if is_default => format!("`{command}`"),
         location => format!("`{command} {location}`"),
     };
-    Some(format!("restore its backup from {} with {how}", last.at))
+    let latest = crate::wal::status(state, name).and_then(|status| status.ranges.last());
+    Some(
+        match latest.filter(|range| is_default && range.to > last.at) {
+            Some(range) => format!("restore its state from {} or later with {how}", range.to),
+            None => format!("restore its backup from {} with {how}", last.at),
+        },
+    )
 }
 
 /// Why a left-over copy must not be deleted. The advice to delete it may be from before the current copy was lost.

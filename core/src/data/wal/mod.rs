@@ -32,6 +32,7 @@
 //! |---|---|
 //! | the leader changes | the next one continues from the note in the state |
 //! | the database restarts, moves or fails over | the archive continues; WAL that a failover discards stays on its old timeline |
+//! | the database is removed, scaled to zero or restored | its stop waits for one more check, for at most 10 s |
 //! | the destination is slow or down | a finding; the leader catches up from `pg_wal` |
 //! | `pg_wal` no longer has the next bytes, or has others | a gap: a finding, a new archive and a new base |
 //! | the destination loses an object | the same at the next listing, within the archive |
@@ -56,7 +57,7 @@ pub use archiving::{ANCHOR_BYTES, Discontinuity, InvalidProbe, Probe, Span, Tran
 pub use catalog::{Catalog, Recovery, Target, Unreachable};
 pub use names::{ArchiveId, Base, FOLDER, Fork, Object, Piece, checksum, folder, image_id};
 pub use records::{InvalidWal, PAGE_BYTES, Scanner, Stop};
-pub use replay::{image_of, plan_replay, replay_job};
+pub use replay::{image_of, keep_images, plan_replay, replay_job};
 pub use retention::horizon;
 
 use crate::backup_schedule::{is_named, recorded_backup};
@@ -73,8 +74,14 @@ use crate::volumes::{Presence, presence};
 /// The time between two checks of a database. It leaves 7 s of the promised 15 s for the upload.
 pub const CHECK_EVERY: Duration = Duration::from_secs(8);
 
+/// The same after a failure, and while a restore or an export waits.
+pub const CHECK_SOON: Duration = Duration::from_secs(1);
+
 /// The time between two notes in the state, while only the cursor changes.
 pub const NOTE_EVERY: Duration = Duration::from_secs(30);
+
+/// How long the stop of a database waits for its last WAL.
+pub(crate) const STOP_WITHIN: Duration = Duration::from_secs(10);
 
 /// How long a restore waits for the newest WAL.
 pub const CATCH_UP_WITHIN: Duration = Duration::from_secs(20);
@@ -192,16 +199,49 @@ fn is_running(task: &Task) -> bool {
     task.status.state == TaskState::Running
 }
 
-/// Whether the database is about to stop or to be replaced. Its last commits then need checks in quick succession.
+/// The time from one check of a database to the next. Its last commits before a stop or a restore need quick ones.
 #[must_use]
-pub fn is_ending(state: &State, name: &str) -> bool {
-    let is_held = |load: &Operation| load.is_active() && load.phase > OperationPhase::Preparing;
-    let Ok(Some((task, _))) = source(state, name) else {
+pub fn check_interval(state: &State, name: &str, now: Timestamp) -> Duration {
+    let Ok(Some((task, volume))) = source(state, name) else {
+        return CHECK_SOON;
+    };
+    let replacement = state
+        .operation_on(&volume)
+        .filter(|operation| matches!(operation.kind, OperationKind::Restore | OperationKind::Load));
+    let is_scaled_down = state
+        .service(&task.service)
+        .is_some_and(|service| service.spec.mode.replicas() == Some(0));
+    if task.draining.is_some()
+        || !task.is_member()
+        || replacement.is_some_and(|operation| operation.phase > OperationPhase::Preparing)
+    {
+        Duration::ZERO
+    } else if replacement.is_some() || is_scaled_down || is_awaited(state, now) {
+        CHECK_SOON
+    } else {
+        CHECK_EVERY
+    }
+}
+
+/// Whether a task that drains must continue, because it will not start again to hand over its last commits.
+pub(crate) fn delays_stop(state: &State, task: &Task, now: Timestamp) -> bool {
+    let Some((service, draining)) = state.service(&task.service).zip(task.draining) else {
         return false;
     };
-    task.draining.is_some()
-        || !task.is_member()
-        || MemberVolumes::of(state, name).is_some_and(|members| members.operations().any(is_held))
+    if service.spec.continuous_sources().next().is_none()
+        || now >= draining.since.after(STOP_WITHIN)
+    {
+        return false;
+    }
+    task.volumes().iter().any(|name| {
+        let is_replaced = state
+            .operation_on(name)
+            .is_some_and(|operation| operation.kind == OperationKind::Restore);
+        let cursor = status(state, name).and_then(|status| status.cursor.as_ref());
+        (service.removing || service.spec.mode.replicas() == Some(0) || is_replaced)
+            && cursor.is_some_and(|cursor| cursor.time < draining.since)
+            && matches!(source(state, name), Ok(Some((source, _))) if source.id == task.id)
+    })
 }
 
 /// Whether a restore or an export may be waiting for the newest WAL.

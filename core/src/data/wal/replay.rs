@@ -1,11 +1,12 @@
 //! The container in which a base and its WAL become a dump. It is a [loader](crate::operations::loader) that has only the
 //! base's image and a scratch volume, so it needs no service and can reach nothing.
 
+use crate::command::Command;
 use crate::model::{
     Attachment, Availability, Constraint, ContainerSpec, EndpointMode, EngineNetwork, HealthCheck,
-    HealthTest, ImageReference, ModeKind, Mount, MountKind, MountOptions, Node, OneOff, Operation,
-    OperationId, OperationKind, RestartCondition, RuntimeKind, ServiceSpec, Task, TaskSpec,
-    Version,
+    HealthTest, ImageChange, ImageContent, ImageReference, ModeKind, Mount, MountKind,
+    MountOptions, Node, OneOff, Operation, OperationId, OperationKind, RestartCondition,
+    RuntimeKind, ServiceSpec, StoredImage, Task, TaskSpec, Version,
 };
 use crate::operations::loader::{job_id, scratch_prefix};
 use crate::operations::{Plan, Refused, plan_verify};
@@ -30,6 +31,26 @@ pub fn image_of(task: &Task, volume: &str) -> TaskSpec {
         containers: Vec::from_iter(image),
         ..TaskSpec::default()
     }
+}
+
+/// Names the stored images of all kept bases, so that they outlast the schedule and its destination.
+#[must_use]
+pub fn keep_images(state: &State) -> Vec<Command> {
+    let notes = state
+        .backup_schedule()
+        .into_iter()
+        .flat_map(|schedule| &schedule.wal);
+    let contents = notes
+        .flat_map(|status| &status.images)
+        .filter_map(|spec| spec.container()?.stored_image.clone());
+    let put = |content: ImageContent| ImageChange::Put {
+        name: format!("swarmlet-base:{:.12}", content.id().hex()),
+        content,
+        built_by: None,
+    };
+    contents
+        .map(|content| Command::ChangeImages(Box::new(put(content))))
+        .collect()
 }
 
 /// Plans the operation `id` for a replay of the backups of `name`. It prefers the node of a test restore.
@@ -74,6 +95,10 @@ pub fn plan_replay(
 pub fn replay_job(state: &State, operation: &Operation, image: &str) -> ServiceSpec {
     let containers = || state.kept_specs().flat_map(|spec| &spec.containers);
     let known = containers().find(|container| container.image == image);
+    // A stored image is the same under any name.
+    let stored = state
+        .images()
+        .find(|stored| image.ends_with(&format!("@{}", stored.content.id())));
     let wanted = image.parse::<ImageReference>().ok();
     let mut same_source = containers().filter(|container| {
         let pair = container
@@ -84,11 +109,13 @@ pub fn replay_job(state: &State, operation: &Operation, image: &str) -> ServiceS
         pair.is_some_and(|(other, wanted)| other.has_repository_of(wanted))
     });
     let mut container = ContainerSpec {
-        image: image.to_owned(),
+        image: stored.map_or(image.to_owned(), StoredImage::reference),
         platforms: known
             .map(|known| known.platforms.clone())
             .unwrap_or_default(),
-        stored_image: known.and_then(|known| known.stored_image.clone()),
+        stored_image: stored
+            .map(|stored| stored.content.clone())
+            .or_else(|| known?.stored_image.clone()),
         registry_auth: same_source.find_map(|container| container.registry_auth.clone()),
         entrypoint: ["sh", "-c"].map(str::to_owned).into(),
         args: vec!["trap exit TERM; while sleep 1; do :; done".to_owned()],

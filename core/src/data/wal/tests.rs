@@ -355,6 +355,37 @@ fn only_lost_data_is_restored_without_a_time() {
 }
 
 #[test]
+fn a_database_that_stops_waits_briefly_for_its_last_check() {
+    for (is_archived, seconds, stops) in [(false, 9, false), (false, 10, true), (true, 5, true)] {
+        let mut world = cluster(WalStatus {
+            cursor: Some(WalCursor::default()),
+            ..WalStatus::default()
+        });
+        assert_eq!(check_interval(&world.state, "data", world.now), CHECK_EVERY);
+        world.scale(1, 0);
+        world.settle();
+        assert_eq!(
+            check_interval(&world.state, "data", world.now),
+            Duration::ZERO
+        );
+        let mut schedule = world.state.backup_schedule().unwrap().clone();
+        schedule.wal[0].cursor.as_mut().unwrap().time =
+            if is_archived { world.now } else { Timestamp(0) };
+        world.ok(backup_schedule::command(&world.state, Some(schedule)));
+        world.pass(Duration::from_secs(seconds));
+        world.settle();
+        let has_stopped = world
+            .state
+            .tasks()
+            .all(|task| task.desired > TaskState::Running);
+        assert_eq!(
+            has_stopped, stops,
+            "archived: {is_archived}, after {seconds} s"
+        );
+    }
+}
+
+#[test]
 fn a_lag_and_a_gap_are_findings() {
     let problem = |world: &World| Some(WalProblem::new("no answer", world.now));
     let now = cluster(WalStatus::default());
@@ -436,7 +467,8 @@ proptest! {
         let name = ARCHIVE.path(&two_bases()[number]);
         let (head, tail) = name.split_at(cut % name.len());
         let changed = format!("{head}{text}{}", tail.get(text.len()..).unwrap_or_default());
-        prop_assert!(Catalog::new([Entry { name: changed, bytes: 0 }]).ranges().is_empty());
+        let catalog = Catalog::new([Entry { name: changed, bytes: 0 }]);
+        prop_assert!(catalog.ranges().is_empty());
         if let Ok(probe) = format!("{}{text}{}", &PROBE[..cut], &PROBE[cut..]).parse::<Probe>() {
             let cursor = probe.begin(Timestamp(0), Timestamp(0));
             drop(probe.transfers(ArchiveId::parse(&cursor.archive).unwrap(), &cursor));

@@ -74,7 +74,23 @@ pub(super) fn find(state: &State, now: Timestamp) -> Vec<Finding> {
                 .numbered(gap.at)
         }));
     }
+    found.extend(without_destination(state));
     found
+}
+
+fn without_destination(state: &State) -> Option<Finding> {
+    let mut services = state
+        .services()
+        .filter(|_| state.backup_schedule().is_none());
+    let service = services.find(|service| service.spec.continuous_sources().next().is_some())?;
+    Some(Warning.of(
+        BACKUPS,
+        format!(
+            "the WAL of service {} is not archived, because backups have no destination",
+            service.spec.name
+        ),
+        "run `swarmlet cluster update --backup-to s3://BUCKET/PREFIX`",
+    ))
 }
 
 fn progress(status: &WalStatus, now: Timestamp) -> Finding {
@@ -96,12 +112,16 @@ fn progress(status: &WalStatus, now: Timestamp) -> Finding {
             .of(BACKUPS, text, remedy)
             .posted(LAG, &format!("volume {name}"), Some(now));
     }
-    let text = match status.ranges.first().zip(status.ranges.last()) {
-        Some((first, last)) => format!(
+    let text = match &status.ranges[..] {
+        [] => format!("the continuous backup of volume {name} has no base yet"),
+        [only] => format!(
             "volume {name} can go back to times from {} to {}",
-            first.from, last.to
+            only.from, only.to
         ),
-        None => format!("the continuous backup of volume {name} has no base yet"),
+        [.., last] => format!(
+            "volume {name} can go back to times from {} to {}, and to some earlier ones",
+            last.from, last.to
+        ),
     };
     FindingLevel::Ok.of(BACKUPS, text, "")
 }

@@ -23,9 +23,6 @@ use crate::volumes::{Result, Volumes, blocking, failed, planned};
 /// Time between two looks at the state. It is also the time between the last checks of a database that stops.
 pub(super) const TICK: Duration = Duration::from_millis(250);
 
-/// The time between checks after a failure, and while a restore waits.
-const SOON: Duration = Duration::from_secs(1);
-
 /// The limit for one request. A segment of 16 MiB needs it at 1 Mbit/s.
 const STEP_WITHIN: Duration = Duration::from_secs(150);
 
@@ -71,7 +68,7 @@ pub(super) async fn run(volumes: Volumes, name: String, prefix: Location) {
     // These are leftovers of earlier leaders. They cost only space, so they delay no piece for long.
     drop(
         timeout(
-            SOON,
+            wal::CHECK_SOON,
             archiver
                 .archives
                 .store
@@ -108,23 +105,15 @@ impl Archiver {
             if let Some(failure) = failure.as_ref().filter(|_| !was_failing) {
                 tracing::warn!(volume = name, reason = failure.reason, "cannot archive WAL");
             }
-            let asked = |state: &_| {
-                wal::source(state, name)
-                    .ok()
-                    .flatten()
-                    .map(|(task, _)| task.id.clone())
+            let longest = if failure.is_some() {
+                wal::CHECK_SOON
+            } else {
+                wal::CHECK_EVERY
             };
-            let source = asked(&raft.state());
-            while timeout(TICK, self.hurry.notified()).await.is_err() {
-                let state = raft.state();
-                let is_urgent = failure.is_some() || wal::is_awaited(&state, raft.now());
-                let pause = if is_urgent { SOON } else { wal::CHECK_EVERY };
-                if began.elapsed() + TICK / 2 >= pause
-                    || wal::is_ending(&state, name)
-                    || asked(&state) != source
-                {
-                    break;
-                }
+            while timeout(TICK, self.hurry.notified()).await.is_err()
+                && began.elapsed() + TICK / 2
+                    < wal::check_interval(&raft.state(), name, raft.now()).min(longest)
+            {
             }
         }
     }
@@ -315,7 +304,8 @@ impl Archiver {
             let (state, status) = (raft.state(), self.status().clone());
             let is_due = wal::status(&state, name).is_none_or(|noted| status.is_news_since(noted))
                 || noted_at.elapsed() >= wal::NOTE_EVERY
-                || wal::is_awaited(&state, raft.now());
+                || wal::is_awaited(&state, raft.now())
+                || wal::check_interval(&state, name, raft.now()).is_zero();
             if is_due {
                 let noted = self
                     .volumes

@@ -296,7 +296,7 @@ impl Volumes {
             })
             .await?;
             let container = Container {
-                task_id: self.started(operation).await?,
+                task_id: self.started(operation, label(IMAGE)).await?,
                 node,
             };
             let unlogged = self
@@ -313,13 +313,18 @@ impl Volumes {
         result.map_err(|error| failure.unwrap_or(ReplayError::Other(error)))
     }
 
-    async fn started(&self, operation: &Operation) -> Replayed<String> {
+    async fn started(&self, operation: &Operation, image: &str) -> Replayed<String> {
         loop {
             let state = self.raft.state();
             match loader::running(&state, &operation.id, self.raft.now()) {
                 Ok(Some(task)) => return Ok(task.id.to_string()),
                 Ok(None) => sleep(TICK).await,
-                Err(refused) => return Err(ReplayError::stopped(refused.into())),
+                Err(refused) => {
+                    return Err(ReplayError::Stopped(format!(
+                        "the replay needs the image {image}, but {refused}; if the image is gone, push it again, or choose a \
+                         dump with --set"
+                    )));
+                }
             }
         }
     }

@@ -73,11 +73,9 @@ impl Volumes {
             };
             match self.with_replay(&replay, consume).await {
                 Ok(mut done) => {
-                    done.summary.extend(
-                        self.undo_advice(&asked.name, began)
-                            .await
-                            .filter(|_| is_replaced),
-                    );
+                    if is_replaced {
+                        self.advise_undo(&asked.name, began, &mut done).await;
+                    }
                     Ok(done)
                 }
                 Err(ReplayError::Unusable(object, reason)) => {
@@ -340,22 +338,45 @@ impl Volumes {
         VolumeError::Unconfirmed(Vec::from_iter([question].into_iter().chain(tables)).join(" "))
     }
 
-    /// How to return to the last moment of the data that a restore has replaced.
-    async fn undo_advice(&self, name: &str, began: Timestamp) -> Option<String> {
+    /// Says how to return to the last moment of the data that a restore has replaced.
+    async fn advise_undo(&self, name: &str, began: Timestamp, done: &mut VolumeDone) {
         let state = self.raft.state();
         let own = backup_name(&state, name);
-        let prefix = &state
+        let Some(schedule) = state
             .backup_schedule()
-            .filter(|_| wal::archived(&state).contains(&own))?
-            .destination;
-        let (_, catalog) = self.find_archives(prefix, &own).await.ok()??;
-        let range = catalog
-            .ranges()
-            .into_iter()
-            .rfind(|range| range.from <= began && began <= range.to.after(wal::CATCH_UP_WITHIN))?;
-        Some(format!(
-            " To undo the restore, run `swarmlet volume restore {name} --at {}`.",
-            range.to
-        ))
+            .filter(|_| wal::archived(&state).contains(&own))
+        else {
+            return;
+        };
+        let holds = state.operations().filter(|operation| {
+            operation.held_at >= began
+                && operation
+                    .volumes
+                    .iter()
+                    .any(|volume| backup_name(&state, volume) == own)
+        });
+        let held_at = holds
+            .map(|operation| operation.held_at)
+            .max()
+            .unwrap_or(began);
+        let catalog = self
+            .find_archives(&schedule.destination, &own)
+            .await
+            .ok()
+            .flatten();
+        let ranges = catalog
+            .map(|(_, catalog)| catalog.ranges())
+            .unwrap_or_default();
+        match ranges.iter().find(|range| (range.from..=range.to).contains(&held_at)) {
+            Some(range) => {
+                done.summary += &format!(
+                    " To undo the restore, run `swarmlet volume restore {name} --at {}`; later commits are only in the earlier data.",
+                    range.to
+                );
+            }
+            None => done.warnings.push(
+                "the last commits before the restore were not archived, so --at cannot undo it: keep the earlier data".to_owned(),
+            ),
+        }
     }
 }

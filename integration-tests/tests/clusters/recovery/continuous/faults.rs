@@ -52,9 +52,8 @@ fn a_bad_piece_never_gives_exit_code_0() -> Result<()> {
 
     // Lost data serves again with the newest state that works.
     shop.ok("swarmlet cluster update --backup-interval 48h; swarmlet service scale shop_db=0")?;
-    shop.ok(&format!(
-        "truncate --size -1 {second}; docker container prune --force; docker volume rm shop_data"
-    ))?;
+    shop.ok(&format!("truncate --size -1 {second}"))?;
+    shop.eventually("docker container prune --force; docker volume rm shop_data")?;
     shop.eventually("swarmlet volume ls | grep 'shop_data.*missing'")?;
     shop.refused(
         "swarmlet volume restore --yes shop_data",
@@ -158,4 +157,20 @@ fn old_bases_expire_with_their_wal() -> Result<()> {
         ))?;
     }
     anyhow::bail!("the first base has not expired")
+}
+
+#[test]
+fn a_removed_database_keeps_its_last_commit_and_its_stored_image() -> Result<()> {
+    let shop = open("s3://example-backups/prod")?;
+    shop.ok(&format!(
+        "docker tag {IMAGE} stored-db; swarmlet image push stored-db; swarmlet service update --image stored-db shop_db"
+    ))?;
+    shop.eventually("[ $(grep -c 'a base is complete' $SWARMLET_DATA_DIR/daemon.log) = 2 ]")?;
+    shop.ok("sleep 2")?;
+    shop.sql("INSERT INTO orders VALUES (1)")?;
+    shop.ok("swarmlet stack rm --yes shop; swarmlet image rm stored-db; swarmlet image prune")?;
+    ensure!(exported_orders(&shop, "latest")? == [1]);
+    shop.ok("swarmlet cluster update --backup-to none; swarmlet image ls | grep swarmlet-base")?;
+    ensure!(exported_orders(&shop, "latest s3://example-backups/prod")? == [1]);
+    Ok(())
 }

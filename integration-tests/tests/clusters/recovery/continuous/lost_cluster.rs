@@ -26,7 +26,8 @@ fn a_lost_cluster_lacks_only_seconds_of_rows() -> Result<()> {
     let outside = shop.cluster.hosts.client();
     let server = format!(
         "cd $(mktemp -d -p '{}'); AWS_ACCESS_KEY_ID=key AWS_SECRET_ACCESS_KEY=secret exec {WEED} server -dir=. -ip={CLIENT} \
-         -master.telemetry=false -master.peers=none -master.volumeSizeLimitMB=256 -volume.max=16 -volume.minFreeSpace=0 -s3",
+         -master.telemetry=false -master.peers=none -master.volumeSizeLimitMB=256 -volume.max=16 -volume.minFreeSpace=0 -s3 \
+         -filer.localSocket=filer.sock -s3.localSocket=s3.sock",
         shop.cluster.hosts.directory().display()
     );
     let mut weed = outside
@@ -42,10 +43,13 @@ fn a_lost_cluster_lacks_only_seconds_of_rows() -> Result<()> {
 }
 
 fn lose_and_restore(shop: &Shop) -> Result<()> {
-    shop.eventually(&format!(
-        "curl --fail --silent --aws-sigv4 aws:amz:us-east-1:s3 --user key:secret -H 'x-amz-content-sha256: UNSIGNED-PAYLOAD' \
-         -X PUT http://{CLIENT}:8333/example-backups"
-    ))?;
+    // The first write takes long, because the server creates its volumes.
+    for (path, body) in [("", ""), ("/first", "x")] {
+        shop.eventually(&format!(
+            "curl --fail --silent --aws-sigv4 aws:amz:us-east-1:s3 --user key:secret -H 'x-amz-content-sha256: UNSIGNED-PAYLOAD' \
+             -X PUT --data '{body}' -H 'Content-Type: text/plain' http://{CLIENT}:8333/example-backups{path}"
+        ))?;
+    }
     start(shop, BUCKET)?;
     shop.join(1)?;
     shop.join(2)?;

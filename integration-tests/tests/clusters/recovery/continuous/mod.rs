@@ -54,6 +54,7 @@ fn goes_back_in_time(version: u8) -> Result<()> {
 }
 
 fn undo_a_dropped_table(shop: &Shop) -> Result<()> {
+    shop.sql("CREATE UNLOGGED TABLE \"x\nunlogged y\" ()")?;
     shop.sql("CREATE UNLOGGED TABLE cache AS SELECT 1; INSERT INTO orders VALUES (1)")?;
     let before = now(shop)?;
     shop.sql("INSERT INTO orders VALUES (2)")?;
@@ -70,9 +71,10 @@ fn undo_a_dropped_table(shop: &Shop) -> Result<()> {
     )?;
     let question = shop.refused(
         &format!("swarmlet volume restore shop_data --at {before}"),
-        "shop.cache",
+        "shop.public.cache",
     )?;
     ensure!(question.contains(&format!("{before} (UTC)")), "{question}");
+    ensure!(question.contains("x?unlogged y"), "{question}");
     ensure!(exported_orders(shop, &before)? == [1]);
 
     let commands = commands("docs/guides/postgres.md", "Undo a mistake")?
