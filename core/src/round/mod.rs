@@ -42,7 +42,7 @@ use crate::state::State;
 use crate::{
     certificates, deployment, diagnosis, drain, files, handover, hosts, images, leader, liveness,
     networks, notices, operations, orchestrator, primary, rebalance, rejoin, release, scheduler,
-    selftest, triggers,
+    selftest, triggers, wal,
 };
 
 pub use deadline::next_deadline;
@@ -140,10 +140,9 @@ impl Rounds {
             add(&mut all, decisions);
         }
         let (nodes, counted) = (heard.acks, heard.counted);
-        add(
-            &mut all,
-            drain::advance(state, &Acks { nodes, leader_for }, now),
-        );
+        let mut stops = drain::advance(state, &Acks { nodes, leader_for }, now);
+        stops.retain(|stop| !wal::delays(state, &stop.command, now));
+        add(&mut all, stops);
         let counts = release::Heard {
             counted,
             leader_for,

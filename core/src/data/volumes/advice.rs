@@ -54,7 +54,9 @@ fn restore_advice(state: &State, name: &str) -> Option<String> {
         _ if is_default => format!("`{command}`"),
         location => format!("`{command} {location}`"),
     };
-    let latest = crate::wal::status(state, name).and_then(|status| status.ranges.last());
+    let latest = schedule
+        .and_then(|schedule| schedule.wal_of(name))
+        .and_then(|status| status.ranges.last());
     Some(
         match latest.filter(|range| is_default && range.to > last.at) {
             Some(range) => format!("restore its state from {} or later with {how}", range.to),

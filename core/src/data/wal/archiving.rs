@@ -164,6 +164,12 @@ impl Probe {
         if position > self.flushed {
             return Err(Discontinuity::OtherHistory);
         }
+        let anchor = self
+            .anchor(archive, cursor)
+            .filter(|_| position < self.flushed);
+        if anchor.is_some_and(|anchor| !self.files.contains(&anchor.file)) {
+            return Err(Discontinuity::Recycled);
+        }
         let mut transfers = Vec::new();
         while position < self.flushed && transfers.len() < MAX_TRANSFERS {
             let (owner, first) = (
@@ -203,7 +209,7 @@ impl Probe {
         Ok(transfers)
     }
 
-    /// Where the database has the anchor of a cursor. `None` if a failover has discarded it, or it is too old to be there.
+    /// Where the database has the anchor of a cursor. `None` if a failover has discarded it.
     #[must_use]
     pub fn anchor(&self, archive: ArchiveId, cursor: &WalCursor) -> Option<Span> {
         let (start, end) = (
@@ -211,10 +217,7 @@ impl Probe {
             cursor.anchor_start.saturating_add(cursor.anchor_bytes),
         );
         let span = self.span(archive, start, end);
-        (start < end
-            && end <= self.end_of(cursor.timeline).ok()?
-            && self.files.contains(&span.file))
-        .then_some(span)
+        (start < end && end <= self.end_of(cursor.timeline).ok()?).then_some(span)
     }
 
     /// Where the database has these bytes of one segment.

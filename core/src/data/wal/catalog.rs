@@ -269,8 +269,8 @@ impl Catalog {
             .pieces(archive)
             .filter(|piece| (piece.timeline, piece.end) > (base.timeline, base.start));
         for piece in later {
-            if piece.timeline > timeline {
-                // What is missing on the old timeline does not matter if the failover has discarded it.
+            // After a gap, the new timeline would stand in for times whose commits the failover may have discarded.
+            if piece.timeline > timeline && !recovery.has_gap {
                 let is_first = piece.start % archive.segment_bytes == 0 && piece.start < piece.end;
                 // A leader that repeats a step may skip a timeline that its predecessor has stored.
                 let kept = recovery

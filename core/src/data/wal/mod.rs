@@ -61,6 +61,7 @@ pub use replay::{image_of, keep_images, plan_replay, replay_job};
 pub use retention::horizon;
 
 use crate::backup_schedule::{is_named, recorded_backup};
+use crate::command::Command;
 use crate::model::{
     BackupSchedule, NodeState, Operation, OperationKind, OperationPhase, Service, Task, TaskState,
     Timestamp, WalCursor, WalProblem, WalStatus, cut,
@@ -81,7 +82,7 @@ pub const CHECK_SOON: Duration = Duration::from_secs(1);
 pub const NOTE_EVERY: Duration = Duration::from_secs(30);
 
 /// How long the stop of a database waits for its last WAL.
-pub(crate) const STOP_WITHIN: Duration = Duration::from_secs(10);
+const STOP_WITHIN: Duration = Duration::from_secs(10);
 
 /// How long a restore waits for the newest WAL.
 pub const CATCH_UP_WITHIN: Duration = Duration::from_secs(20);
@@ -223,8 +224,20 @@ pub fn check_interval(state: &State, name: &str, now: Timestamp) -> Duration {
     }
 }
 
-/// Whether a task that drains must continue, because it will not start again to hand over its last commits.
-pub(crate) fn delays_stop(state: &State, task: &Task, now: Timestamp) -> bool {
+/// Whether the command that ends a drain must wait, because the task will not start again to hand over its last commits.
+pub(crate) fn delays(state: &State, command: &Command, now: Timestamp) -> bool {
+    matches!(command, Command::SetDesired { id, .. } if state.task(id).is_some_and(|task| delays_stop(state, task, now)))
+}
+
+/// When these waits end.
+pub(crate) fn deadlines(state: &State) -> impl Iterator<Item = Timestamp> {
+    state.tasks().filter_map(|task| {
+        let since = task.draining?.since;
+        delays_stop(state, task, since).then(|| since.after(STOP_WITHIN))
+    })
+}
+
+fn delays_stop(state: &State, task: &Task, now: Timestamp) -> bool {
     let Some((service, draining)) = state.service(&task.service).zip(task.draining) else {
         return false;
     };

@@ -50,6 +50,7 @@ struct World {
     noted: WalStatus,
     /// When a base was first complete, after the last event that may cause a gap.
     whole_since: Option<Timestamp>,
+    has_rewound: bool,
     /// Times at which the database had WAL that was discarded before it was archived.
     discarded: BTreeSet<Timestamp>,
 }
@@ -64,7 +65,8 @@ impl World {
         match event {
             Event::Write(units) => self.write(units),
             Event::Failover(lost) => {
-                self.truncate(lost);
+                // A standby does not follow a primary that has rewritten its WAL.
+                self.truncate(if self.has_rewound { 0 } else { lost });
                 let fork = self.wal.len() as u64 * UNIT;
                 self.probe
                     .ancestors
@@ -84,6 +86,7 @@ impl World {
                         .map_or(0, |fork| index(*fork));
                 self.truncate(lost.min(own));
                 self.write(lost + 1);
+                self.has_rewound = true;
                 self.whole_since = None;
             }
             Event::Restore => {
@@ -112,7 +115,10 @@ impl World {
                     .keys()
                     .nth(number % self.objects.len().max(1))
                     .cloned();
-                name.map(|name| self.objects.remove(&name));
+                // A check is the only record of its times, and its loss leaves no trace.
+                let is_check = |name: &String| name.rsplit('.').next() == Some("check");
+                name.filter(|name| !is_check(name))
+                    .map(|name| self.objects.remove(&name));
                 self.whole_since = None;
             }
         }
@@ -216,6 +222,10 @@ impl World {
             cursor.time = self.now;
         }
         for Transfer { piece, history } in transfers.into_iter().take(pieces) {
+            if history.is_some() {
+                self.objects
+                    .insert(archive.path(&Object::Piece(cursor.check())), Vec::new());
+            }
             self.objects.extend(
                 history.map(|(fork, _)| (archive.path(&Object::History(fork)), Vec::new())),
             );
@@ -236,6 +246,7 @@ impl World {
             ArchiveId::parse(&cursor.archive).unwrap(),
             self.look().flushed.next_multiple_of(SEGMENT),
         );
+        self.now = self.now.after(Duration::from_secs(1));
         self.write(index(start + SEGMENT) - self.wal.len());
         self.archive(usize::MAX);
         let (begun, time, end, timeline) =
@@ -276,14 +287,16 @@ impl World {
         catalog
     }
 
-    fn assemble(&self, recovery: &Recovery) -> Vec<u64> {
+    /// `None` if overlapping pieces differ, which fails a replay.
+    fn assemble(&self, recovery: &Recovery) -> Option<Vec<u64>> {
         let content = |object| &self.objects[&recovery.archive.path(&object)];
         let mut wal = content(Object::Files(recovery.base.begun)).clone();
         for piece in &recovery.pieces {
-            let known = wal.len() - index(piece.start);
-            wal.extend(&content(Object::Piece(*piece))[known..]);
+            let (known, new) =
+                content(Object::Piece(*piece)).split_at(wal.len() - index(piece.start));
+            wal.ends_with(known).then(|| wal.extend(new))?;
         }
-        wal
+        Some(wal)
     }
 
     fn check(&self) {
@@ -304,7 +317,8 @@ impl World {
             assert!(is_listed || !is_promised, "{time} is not in {ranges:?}");
             if let Some(recovery) = recovery.ok().filter(|_| !self.discarded.contains(&time)) {
                 assert!(
-                    self.assemble(&recovery).starts_with(truth),
+                    self.assemble(&recovery)
+                        .map_or(self.has_rewound, |wal| wal.starts_with(truth)),
                     "the WAL of {time} differs: {recovery:?}"
                 );
             }

@@ -7,8 +7,8 @@ use crate::backup_sets::Entry;
 use crate::findings::{self, FindingLevel};
 use crate::losses::{RefusalKind, Request, assess};
 use crate::model::{CONTINUOUS_MARK, RestorableRange, TaskSpec};
-use crate::testing::{World, node_id, spec, volume};
-use crate::{backup_schedule, schema};
+use crate::testing::{World, ingress, node_id, spec, volume};
+use crate::{backup_schedule, drain, schema};
 
 const MIB: u64 = 1 << 20;
 const ARCHIVE: ArchiveId = ArchiveId {
@@ -313,6 +313,7 @@ fn a_listing_notices_each_gap_once() {
 /// A running database `db` with the marked volume `data`, and a schedule.
 fn cluster(status: WalStatus) -> World {
     let (mut world, mut db) = (World::new(2), spec("db", 1));
+    db.ports = vec![ingress(5432, 5432)];
     db.task.containers[0].mounts = vec![volume("data")];
     db.labels.insert(
         "swarmlet.backup.data".to_owned(),
@@ -356,7 +357,7 @@ fn only_lost_data_is_restored_without_a_time() {
 
 #[test]
 fn a_database_that_stops_waits_briefly_for_its_last_check() {
-    for (is_archived, seconds, stops) in [(false, 9, false), (false, 10, true), (true, 5, true)] {
+    for (is_archived, seconds, stops) in [(false, 9, false), (false, 10, true), (true, 0, true)] {
         let mut world = cluster(WalStatus {
             cursor: Some(WalCursor::default()),
             ..WalStatus::default()
@@ -372,12 +373,22 @@ fn a_database_that_stops_waits_briefly_for_its_last_check() {
         schedule.wal[0].cursor.as_mut().unwrap().time =
             if is_archived { world.now } else { Timestamp(0) };
         world.ok(backup_schedule::command(&world.state, Some(schedule)));
-        world.pass(Duration::from_secs(seconds));
-        world.settle();
-        let has_stopped = world
-            .state
-            .tasks()
-            .all(|task| task.desired > TaskState::Running);
+        let table = drain::NodeAck {
+            version: world.state.version(),
+            ..drain::NodeAck::default()
+        };
+        let acks = drain::Acks {
+            nodes: (1..=2)
+                .map(|number| (node_id(number), table.clone()))
+                .collect(),
+            ..drain::Acks::default()
+        };
+        let now = world.now.after(Duration::from_secs(seconds));
+        let has_stopped = !delays(
+            &world.state,
+            &drain::advance(&world.state, &acks, now)[0].command,
+            now,
+        );
         assert_eq!(
             has_stopped, stops,
             "archived: {is_archived}, after {seconds} s"

@@ -3,7 +3,7 @@
 use crate::model::Timestamp;
 use crate::orchestrator::{member_stops, updater};
 use crate::state::State;
-use crate::{drain, liveness, notices, one_off, operations, primary};
+use crate::{drain, liveness, notices, one_off, operations, primary, wal};
 
 /// The next moment after `now` at which a decision may change only because time passes: the end of a back-off, of
 /// a drain, of a notice, of the wait for an unknown node, or of an update step.
@@ -19,6 +19,7 @@ pub fn next_deadline(state: &State, now: Timestamp) -> Option<Timestamp> {
         .map(|task| task.restart.not_before);
     starts
         .chain(drain::deadlines(state))
+        .chain(wal::deadlines(state))
         .chain(liveness::deadlines(state))
         .chain(notices::deadlines(state))
         .chain(one_off::deadlines(state))

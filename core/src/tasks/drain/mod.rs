@@ -23,7 +23,7 @@ use crate::model::{
     Version,
 };
 use crate::state::State;
-use crate::{liveness, notices, wal};
+use crate::{liveness, notices};
 
 /// How long a balancer is awaited after a dead node would have become unknown. Any healthy balancer is faster.
 pub const ACKNOWLEDGE_WITHIN: Duration = Duration::from_secs(2);
@@ -79,9 +79,7 @@ pub(crate) fn deadlines(state: &State) -> impl Iterator<Item = Timestamp> {
     let silence = liveness::grace(state) + ACKNOWLEDGE_WITHIN;
     waiting(state).flat_map(move |(task, draining)| {
         let timeout = drain_timeout(state.service(&task.service));
-        let archive = wal::delays_stop(state, task, draining.since).then_some(wal::STOP_WITHIN);
-        let waits = [silence, timeout].into_iter().chain(archive);
-        waits.map(move |wait| draining.since.after(wait))
+        [silence, timeout].map(|wait| draining.since.after(wait))
     })
 }
 
@@ -102,9 +100,6 @@ fn drained(
 ) -> Option<(Effect, String)> {
     if !task.is_live() {
         return Some((Effect::Succeeded, decision::ended(task)));
-    }
-    if wal::delays_stop(state, task, now) {
-        return None;
     }
     let service = state.service(&task.service);
     if service.is_some_and(|service| service.spec.has_primary()) {

@@ -197,6 +197,10 @@ impl Archiver {
             return Ok(None);
         }
         for transfer in transfers {
+            // Times up to the last check keep the WAL that the failover may have discarded.
+            if transfer.history.is_some() {
+                self.store_check(stored).await?;
+            }
             let copied = limited(self.copy(container, probe, archive, &cursor, &transfer)).await?;
             let Some(tail) = copied else {
                 return Ok(Some(Discontinuity::OtherHistory));

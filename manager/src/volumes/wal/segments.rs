@@ -53,8 +53,10 @@ pub(super) fn join<R: Read, E>(
         output.write_all(&content).map_err(JoinError::Write)?;
         pad(output, bytes.next_multiple_of(BLOCK_BYTES) - bytes)?;
     }
+    let mut segment = Vec::new();
     for piece in &recovery.pieces {
         if position == archive.segment_start(position) {
+            segment.clear();
             begin_file(
                 output,
                 &archive.segment_name(piece.timeline, position),
@@ -62,7 +64,16 @@ pub(super) fn join<R: Read, E>(
             )?;
         }
         let content = open(Object::Piece(*piece)).map_err(JoinError::Open)?;
-        copy_piece(piece, position, content, &mut scanner, output)?;
+        let new = append(
+            piece,
+            piece.start % archive.segment_bytes,
+            content,
+            &mut segment,
+        )?;
+        scanner
+            .feed(new)
+            .map_err(|invalid| JoinError::Invalid(Some(Object::Piece(*piece)), invalid))?;
+        output.write_all(new).map_err(JoinError::Write)?;
         position = piece.end;
     }
     pad(
@@ -78,34 +89,33 @@ pub(super) fn join<R: Read, E>(
     })
 }
 
-/// Passes a piece on from `position`. Its predecessor has had the bytes before that.
-fn copy_piece<E>(
+/// Adds a piece to the bytes of its segment, and returns the new ones. Where pieces overlap, they must agree: a new leader
+/// repeats some WAL, and the database may have lost and rewritten that meanwhile.
+fn append<'a, E>(
     piece: &Piece,
-    position: u64,
-    mut content: impl Read,
-    scanner: &mut Scanner,
-    output: &mut impl Write,
-) -> Result<(), JoinError<E>> {
-    let (object, mut buffer, mut at) = (Object::Piece(*piece), vec![0; 64 << 10], piece.start);
-    loop {
-        let length = content
-            .read(&mut buffer)
-            .map_err(|error| JoinError::Read(object, error))?;
-        let known =
-            usize::try_from(position.saturating_sub(at)).map_or(length, |known| known.min(length));
-        at += length as u64;
-        if length == 0 || at > piece.end {
-            return (at == piece.end)
-                .then_some(())
-                .ok_or(JoinError::Length(object));
-        }
-        scanner
-            .feed(&buffer[known..length])
-            .map_err(|invalid| JoinError::Invalid(Some(object), invalid))?;
-        output
-            .write_all(&buffer[known..length])
-            .map_err(JoinError::Write)?;
+    offset: u64,
+    content: impl Read,
+    segment: &'a mut Vec<u8>,
+) -> Result<&'a [u8], JoinError<E>> {
+    let (object, length, known) = (
+        Object::Piece(*piece),
+        piece.end - piece.start,
+        segment.len(),
+    );
+    let read = content.take(length + 1).read_to_end(segment);
+    if read.map_err(|error| JoinError::Read(object, error))? as u64 != length {
+        return Err(JoinError::Length(object));
     }
+    let start = usize::try_from(offset).map_or(known, |offset| offset.min(known));
+    let repeated = known..(2 * known - start).min(segment.len());
+    if segment[start..known] != segment[repeated.clone()] {
+        return Err(JoinError::Invalid(
+            Some(object),
+            InvalidWal::Broken(piece.start),
+        ));
+    }
+    segment.drain(repeated);
+    Ok(&segment[known..])
 }
 
 fn begin_file<E>(output: &mut impl Write, name: &str, bytes: u64) -> Result<(), JoinError<E>> {

@@ -105,6 +105,12 @@ fn overlapping_pieces_become_one_whole_segment() {
     entry.read_to_end(&mut file).unwrap();
     assert_eq!((file.len() as u64, &file[..104]), (MIB, &content[..]));
 
+    let mut rewritten = content[20..].to_vec();
+    rewritten[25] = 1;
+    assert!(matches!(
+        joined(&rewritten, &mut Vec::new()),
+        Err(JoinError::Invalid(..))
+    ));
     for wrong in [&content[21..], &content[19..]] {
         assert!(
             matches!(joined(wrong, &mut Vec::new()), Err(JoinError::Length(object)) if object == piece(20, 104))
