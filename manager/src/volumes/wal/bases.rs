@@ -23,7 +23,10 @@ pub(super) const DESCRIPTION: &str = "description";
 const LIST_EVERY: Duration = Duration::from_secs(60);
 
 /// The pause before a base that follows a failed one or a gap. Bases add to the load that may have caused the gap.
-const PAUSE: Backoff = Backoff::new(Duration::from_secs(5), Duration::from_secs(1800));
+const PAUSE: Backoff = Backoff::new(Duration::from_secs(5), Duration::from_secs(300));
+
+/// After this time without a gap, the pause begins anew.
+const GAP_COUNTS_FOR: Duration = Duration::from_secs(600);
 
 impl Archiver {
     pub(super) async fn keep_bases(&self) {
@@ -65,10 +68,15 @@ impl Archiver {
                 .checked_sub(1)
                 .map(|earlier| PAUSE.delay(earlier).min(schedule.interval));
             if !wal::is_base_due(&state, name, newest.as_ref(), reference, raft.now()) {
-                self.status().base_failure = None;
-                attempts = attempts.saturating_sub(u32::from(
-                    attempted_at.elapsed() > pause.unwrap_or_default() * 4,
-                ));
+                let mut status = self.status();
+                status.base_failure = None;
+                if status
+                    .gap
+                    .as_ref()
+                    .is_none_or(|gap| raft.now().since(gap.at) > GAP_COUNTS_FOR)
+                {
+                    attempts = 0;
+                }
             } else if attempted_at.elapsed() >= pause.unwrap_or_default() {
                 drop(state);
                 let failure = self.make_base(archive).await.err();

@@ -91,9 +91,7 @@ fn undo_a_dropped_table(shop: &Shop) -> Result<()> {
     shop.eventually(&format!(
         "{PSQL} shop -c 'TABLE later' | grep 'written since'"
     ))?;
-    shop.eventually(
-        "swarmlet volume inspect --pretty shop_data | grep -c '^WAL:' | grep -x '[23]'",
-    )?;
+    shop.eventually("swarmlet volume inspect --pretty shop_data | grep -c '^WAL:' | grep -x 3")?;
     wait_for_base(shop)
 }
 
