@@ -168,7 +168,7 @@ pub(crate) struct VolumeRestoreArgs {
     ///
     /// Use it when a lost host has returned. No file is overwritten, and no task stops.
     #[arg(long, value_name = "NODE", value_parser = NonEmptyStringValueParser::new())]
-    #[arg(conflicts_with_all = ["location", "set", "at", "from", "path", "node", "load", "load_with"])]
+    #[arg(help_heading = "The backup", conflicts_with_all = ["location", "set", "at", "from", "path", "node", "load", "load_with"])]
     pub(crate) add_missing_from: Option<String>,
     /// Use the backup of this other volume
     #[arg(long, value_name = "VOLUME", value_parser = NonEmptyStringValueParser::new(), help_heading = "The backup")]

@@ -342,7 +342,7 @@ pub(crate) fn task() -> impl Strategy<Value = Task> {
             interruption: (slot > 1).then(|| slot.to_string()),
             may_start_alone: None,
             primary_check: None,
-            dependencies: None,
+            dependencies: (slot % 2 == 0).then_some(DependencyState::Unavailable),
             volume_identities: [(service_name.clone(), slot.to_string())].into(),
             id,
             version,
