@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use swarmlet_archive::sealed::Key;
 use swarmlet_aws::store::Store;
-use swarmlet_core::backup_schedule::{planned, usual_place};
+use swarmlet_core::backup_schedule::{planned, recorded_backup, usual_place};
 use swarmlet_core::backup_sets::{self, Item};
 use swarmlet_core::command::Command;
 use swarmlet_core::losses::Request as LossRequest;
@@ -281,13 +281,11 @@ async fn restore_stored(
     }
     let (state, volume) = (volumes.current().await, &asked.name);
     if wal::has_data(&state, volume) {
-        losses(
-            &state,
-            LossRequest::RestoreLatest {
-                volume,
-                backup_at: None,
-            },
-        )?;
+        // This refusal needs no dump, and no answer of the destination.
+        if wal::archived(&state).contains(&backup_name(&state, volume)) {
+            let backup_at = recorded_backup(&state, volume).map(|backup| backup.at);
+            losses(&state, LossRequest::RestoreLatest { volume, backup_at })?;
+        }
         return restore_saved(volumes, key, given, asked).await;
     }
     // Without sets, there may still be WAL.

@@ -32,7 +32,7 @@ configure() {
 
 # pg_ctl returns when the replay begins. The file's last line says when it has ended.
 replay() {
-    cd "$PGDATA"
+    cd "$PGDATA" || exit
     program=$(command -v pg_ctl) || fail "the image has no pg_ctl: add its directory to PATH"
     configure
     chown -R postgres ..

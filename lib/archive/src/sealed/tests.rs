@@ -114,7 +114,7 @@ fn other_keys_files_and_versions_have_their_reasons() {
     let foreign = age::encrypt(&key.0[0].to_public(), b"a letter of some length").unwrap();
     assert_eq!(refusal(&key, &foreign), "NotABackup");
     let newer = Writer::with_format(Vec::new(), &key, WAL_FORMAT + 1, b"no JSON").unwrap();
-    assert_eq!(refusal(&key, &newer.finish().unwrap().0), "Newer(3)");
+    assert_eq!(refusal(&key, &newer.finish().unwrap().0), "Newer(4)");
     assert!(open(&key, &[backup.as_slice(), b"x"].concat()[..]).is_err());
 }
 
