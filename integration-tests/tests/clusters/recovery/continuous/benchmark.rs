@@ -12,29 +12,19 @@ use crate::recovery::shop::Shop;
 const ROUNDS: usize = 3;
 
 /// Each row has about 1 kB that compresses to a half.
-const FILL: &str = "INSERT INTO ballast SELECT (SELECT string_agg(md5(random()::text || id), '') FROM generate_series(1, 30)) \
+const FILL: &str = "INSERT INTO ballast SELECT (SELECT string_agg(md5(id || '.' || part), '') FROM generate_series(1, 30) AS part) \
     FROM generate_series(1, 96000) AS id";
 
 #[test]
 #[ignore = "a measurement: make bench-wal"]
-fn measure() -> Result<()> {
+fn measure_pgbench() -> Result<()> {
     let shop = open("$PWD/sets")?;
-    let psql = |statement: &str| {
-        shop.ok(&format!(
-            "swarmlet exec shop_db psql -U app -qAt shop -c \"{statement}\""
-        ))
-    };
-    let mark = |value: &str| {
-        shop.ok(&format!(
-            "swarmlet service update --label-add swarmlet.backup.shop_data={value} shop_db"
-        ))
-    };
     shop.ok("swarmlet exec shop_db pgbench -U app --initialize --quiet --scale 4 shop")?;
-    let (mut without, mut with, mut report) = (Vec::new(), Vec::new(), Vec::new());
+    let (mut without, mut with) = (Vec::new(), Vec::new());
     for _ in 0..ROUNDS {
         for (value, rates) in [("postgres", &mut without), (MARK, &mut with)] {
-            mark(value)?;
-            psql("SELECT pg_sleep(4); CHECKPOINT")?;
+            mark(&shop, value)?;
+            psql(&shop, "SELECT pg_sleep(4); CHECKPOINT")?;
             let output =
                 shop.ok("swarmlet exec shop_db pgbench -U app --client 4 --jobs 2 --time 24 shop")?;
             let rate = output
@@ -44,27 +34,32 @@ fn measure() -> Result<()> {
         }
     }
     let ratio = with.iter().sum::<f64>() / without.iter().sum::<f64>();
-    report.push(format!(
-        "pgbench: {without:.0?} without the mark, {with:.0?} with it; ratio {ratio:.2}"
-    ));
+    eprintln!("\npgbench: {without:.0?} without the mark, {with:.0?} with it; ratio {ratio:.2}");
+    Ok(())
+}
 
-    psql(
-        "DROP TABLE pgbench_accounts, pgbench_branches, pgbench_history, pgbench_tellers; CREATE TABLE ballast (text text)",
-    )?;
+#[test]
+#[ignore = "a measurement: make bench-wal"]
+fn measure_memory_and_restores() -> Result<()> {
+    let (shop, mut report) = (open("$PWD/sets")?, Vec::new());
+    psql(&shop, "CREATE TABLE ballast (text text)")?;
     for batches in [1, 9] {
-        mark("postgres")?;
-        let status = format!("/proc/{}", shop.host(0).daemon()?.as_raw_nonzero());
-        fs::write(format!("{status}/clear_refs"), "5")?;
-        let (before, began) = (kilobytes(&status, "VmRSS:")?, Instant::now());
-        mark(MARK)?;
-        (0..batches).try_for_each(|_| psql(FILL).map(drop))?;
+        mark(&shop, "postgres")?;
+        psql(&shop, "SELECT pg_sleep(3)")?;
+        let process = format!("/proc/{}", shop.host(0).daemon()?.as_raw_nonzero());
+        // This resets the peak.
+        fs::write(format!("{process}/clear_refs"), "5")?;
+        let before = kilobytes(&process, "VmRSS:")?;
+        mark(&shop, MARK)?;
+        let began = Instant::now();
+        (0..batches).try_for_each(|_| psql(&shop, FILL).map(drop))?;
         let rate = f64::from(batches) * 100.0 / began.elapsed().as_secs_f64();
-        psql("SELECT pg_sleep(12)")?;
-        let growth = kilobytes(&status, "VmHWM:")?.saturating_sub(before) / 1000;
+        psql(&shop, "SELECT pg_sleep(12)")?;
+        let growth = kilobytes(&process, "VmHWM:")?.saturating_sub(before) / 1000;
         report.push(format!(
-            "{rate:.0} MB/s of WAL: the daemon's peak is {growth} MB higher"
+            "{rate:.0} MB/s of rows: the daemon's peak is {growth} MB higher"
         ));
-        let size = psql("SELECT pg_size_pretty(pg_database_size('shop'))")?;
+        let size = psql(&shop, "SELECT pg_size_pretty(pg_database_size('shop'))")?;
         report.push(format!(
             "the restore of {}: {:.0?}",
             size.trim(),
@@ -73,6 +68,18 @@ fn measure() -> Result<()> {
     }
     eprintln!("\n{}", report.join("\n"));
     Ok(())
+}
+
+fn psql(shop: &Shop, statement: &str) -> Result<String> {
+    shop.ok(&format!(
+        "swarmlet exec shop_db psql -U app -qAt shop -c \"{statement}\""
+    ))
+}
+
+fn mark(shop: &Shop, value: &str) -> Result<String> {
+    shop.ok(&format!(
+        "swarmlet service update --label-add swarmlet.backup.shop_data={value} shop_db"
+    ))
 }
 
 fn restore(shop: &Shop) -> Result<Duration> {
