@@ -16,6 +16,9 @@ pub(super) const GRACE: Duration = Duration::from_secs(60);
 /// The number of latest tags of a repository that stay although they are no longer needed.
 pub(super) const KEPT_TAGS: usize = 10;
 
+/// The repository of the stored images that bases at a former destination need.
+pub(crate) const BASE_REPOSITORY: &str = "swarmlet-base";
+
 /// A file in the store of a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct NodeFile {
@@ -107,7 +110,13 @@ fn tidy_image(
             && other.pushed_at > image.pushed_at
             && other.repository() == image.repository()
     });
-    (image.was_used && newer.count() >= KEPT_TAGS).then_some(ImageChange::Untag(reference))
+    (image.was_used && !is_kept_for_base(image) && newer.count() >= KEPT_TAGS)
+        .then_some(ImageChange::Untag(reference))
+}
+
+/// The cluster cannot see when the bases at a former destination go, so their images stay until they are removed by name.
+fn is_kept_for_base(image: &StoredImage) -> bool {
+    image.replaced_at.is_none() && image.repository() == BASE_REPOSITORY
 }
 
 /// The holders that have left the cluster, or whose place others have taken.
@@ -178,7 +187,8 @@ pub fn leftovers(state: &State, node: &NodeId, files: &[NodeFile]) -> Vec<Digest
 pub fn prune(state: &State) -> Removal {
     let pinned = state.pinned_images();
     let unused = state.images();
-    let unused = unused.filter(|image| !pinned.contains(image.reference().as_str()));
+    let unused = unused
+        .filter(|image| !pinned.contains(image.reference().as_str()) && !is_kept_for_base(image));
     let mut removal = removal(state, &unused.collect::<Vec<_>>());
     let needed = state.needed_blobs();
     let leased = state.blobs().filter(|blob| !needed.contains(&blob.digest));

@@ -45,6 +45,7 @@ mod problems;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use cleanup::BASE_REPOSITORY;
 pub use cleanup::{LEASE, NodeFile, Removal, corrections, is_in_use, leftovers, prune, tidy};
 pub use copies::{
     COPIES, RESERVE_BYTES, candidates, has_room, is_awaited, lacking, may_fetch, only_on, sources,

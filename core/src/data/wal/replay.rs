@@ -2,6 +2,7 @@
 //! base's image and a scratch volume, so it needs no service and can reach nothing.
 
 use crate::command::Command;
+use crate::images::BASE_REPOSITORY;
 use crate::model::{
     Attachment, Availability, Constraint, ContainerSpec, EndpointMode, EngineNetwork, HealthCheck,
     HealthTest, ImageChange, ImageContent, ImageReference, ModeKind, Mount, MountKind,
@@ -44,7 +45,7 @@ pub fn keep_images(state: &State) -> Vec<Command> {
         .flat_map(|status| &status.images)
         .filter_map(|spec| spec.container()?.stored_image.clone());
     let put = |content: ImageContent| ImageChange::Put {
-        name: format!("swarmlet-base:{:.12}", content.id().hex()),
+        name: format!("{BASE_REPOSITORY}:{:.12}", content.id().hex()),
         content,
         built_by: None,
     };

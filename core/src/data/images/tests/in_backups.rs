@@ -79,6 +79,23 @@ fn a_sweep_asks_every_index_and_needs_the_new_set() {
 }
 
 #[test]
+fn the_image_of_a_former_base_outlasts_a_prune() {
+    let mut world = shop();
+    world.ok(Command::RemoveService { id: service_id(1) });
+    world.ok(Command::DeleteService { id: service_id(1) });
+    world.propose(vec![ImageChange::Put {
+        name: "swarmlet-base:2".to_owned(),
+        content: content(2),
+        built_by: None,
+    }]);
+    world.propose(prune(&world.state).changes);
+    keep(&mut world);
+    let names = Vec::from_iter(world.state.images().map(|image| image.name.as_str()));
+    assert_eq!(names, ["swarmlet-base:2"]);
+    assert!(content(2).blobs().all(|it| world.state.blob(&it).is_some()));
+}
+
+#[test]
 fn a_pruned_image_returns_with_its_name_or_the_plan_says_so() {
     let mut world = shop();
     let backup = world.state.clone();
