@@ -98,7 +98,7 @@ impl Dump {
         include_str!("dumps/postgres-wal.sh")
     );
 
-    /// The same for the start of a replay.
+    /// The script that starts a replay.
     pub const REPLAY: &str = concat!(
         include_str!("dumps/prelude.sh"),
         include_str!("dumps/postgres-replay.sh")

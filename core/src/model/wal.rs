@@ -22,7 +22,7 @@ pub struct WalStatus {
     pub caught_up_at: Timestamp,
     /// The last attempt to archive, if it has failed.
     pub failure: Option<WalProblem>,
-    /// The same for a base, with the time of the first failure in a row.
+    /// The last attempt to make a base, if it has failed, with the time of the first failure in a row.
     pub base_failure: Option<WalProblem>,
     /// The latest gap in the WAL.
     pub gap: Option<WalProblem>,
@@ -51,9 +51,9 @@ pub struct WalCursor {
     pub time: Timestamp,
     /// The log sequence number of the *anchor*: some of the last archived bytes. A database with others there has another history.
     pub anchor_start: u64,
-    /// Its length; zero if there is none.
+    /// The length of the anchor; zero if there is none.
     pub anchor_bytes: u64,
-    /// Its checksum.
+    /// The checksum of the anchor's bytes.
     pub anchor_sum: u64,
 }
 

@@ -67,7 +67,7 @@ pub struct Span {
 /// One piece to archive.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Transfer {
-    /// Its name.
+    /// The timeline and the range of WAL to upload, from which the object gets its name.
     pub piece: Piece,
     /// The history file to store first, with its content.
     pub history: Option<(Fork, String)>,

@@ -75,7 +75,7 @@ use crate::volumes::{Presence, presence};
 /// The time between two checks of a database. It leaves 7 s of the promised 15 s for the upload.
 pub const CHECK_EVERY: Duration = Duration::from_secs(8);
 
-/// The same after a failure, and while a restore or an export waits.
+/// The time between two checks after a failure, and while a restore or an export waits.
 pub const CHECK_SOON: Duration = Duration::from_secs(1);
 
 /// The time between two notes in the state, while only the cursor changes.

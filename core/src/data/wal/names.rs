@@ -38,7 +38,7 @@ pub struct ArchiveId {
 pub struct Piece {
     /// The timeline in the name of that file.
     pub timeline: u32,
-    /// Its first byte.
+    /// The log sequence number of the first byte.
     pub start: u64,
     /// The byte after it.
     pub end: u64,

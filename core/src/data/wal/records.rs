@@ -62,7 +62,7 @@ pub struct Scanner {
 /// The last record of a replay.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Stop {
-    /// Its position.
+    /// The log sequence number at which the record starts.
     pub start: u64,
     /// PostgreSQL must have replayed the WAL up to here.
     pub end: u64,

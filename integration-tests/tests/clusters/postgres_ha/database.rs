@@ -265,7 +265,7 @@ pub(crate) fn build_images(cluster: &Cluster, context: &Path) -> Result<()> {
     build_images_on(cluster, DEBIAN, context, "postgres-ha")
 }
 
-/// The same for the example of any release.
+/// Builds the image of any release's example on each host, from the given release of Debian.
 pub(super) fn build_images_on(
     cluster: &Cluster,
     debian: u8,
