@@ -135,6 +135,15 @@ impl Image {
         )
     }
 
+    /// The base image of the example `postgres-ha`.
+    ///
+    /// # Errors
+    ///
+    /// If it has not been packed.
+    pub fn patroni() -> Result<Self> {
+        Self::debian_with_patroni(13)
+    }
+
     /// `debian-13`: a minimal Debian of this release with the packages of the example `postgres-ha`, and with BusyBox. Hosts
     /// reach no mirror, so its `apt-get` does nothing.
     ///
