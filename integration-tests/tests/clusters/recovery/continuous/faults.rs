@@ -170,7 +170,7 @@ fn a_removed_database_keeps_its_last_commit_and_its_stored_image() -> Result<()>
     shop.sql("INSERT INTO orders VALUES (1)")?;
     shop.ok("swarmlet stack rm --yes shop; swarmlet image rm stored-db; swarmlet image prune")?;
     ensure!(exported_orders(&shop, "latest")? == [1]);
-    shop.ok("swarmlet cluster update --backup-to none; swarmlet image ls | grep swarmlet-base")?;
+    shop.ok("swarmlet cluster update --backup-to none; swarmlet image prune; swarmlet image ls | grep swarmlet-base")?;
     ensure!(exported_orders(&shop, "latest s3://example-backups/prod")? == [1]);
     Ok(())
 }
