@@ -5,6 +5,8 @@
 mod backoff;
 pub mod byte_size;
 mod cidr;
+mod ring;
 
 pub use backoff::Backoff;
 pub use cidr::{Cidr, InvalidCidr, is_public};
+pub use ring::{RingRestarts, RingStart};
