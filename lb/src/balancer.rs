@@ -294,6 +294,9 @@ impl Balancer {
         self.hosts.take_over(&table, &self.shared, &self.weak);
         let closes_ports = self.close_unlisted(&table);
         self.update(&table);
+        for (_, port) in self.published.values().flat_map(Published::listeners) {
+            port.set_ring_start(table.ring_start);
+        }
         if fence_removed(&self.removed, table.listeners.iter()) {
             // The engines read this with the snapshot below.
             self.shared.fencings.fetch_add(1, Ordering::SeqCst);

@@ -23,7 +23,7 @@ use crate::{
     select::EndpointKey,
     shared::Shared,
     status::{NetworkOutlier, RemovedEndpoint},
-    table::{ListenAddress, Listener},
+    table::{ListenAddress, Listener, RingStart},
 };
 
 /// The endpoints that are tried for a port that only one of them may have opened.
@@ -101,6 +101,11 @@ impl Chooser {
     /// Replaces all services. Each listener has an address, which no socket of this crate listens
     /// on. Once this returns, new connections go only to endpoints that are ready in this list.
     pub fn update(&self, listeners: Vec<Listener>) {
+        self.update_from(listeners, None);
+    }
+
+    /// Like [`Chooser::update`], and each round robin begins at this node's place.
+    pub fn update_from(&self, listeners: Vec<Listener>, ring_start: Option<RingStart>) {
         let services = &*self.0;
         let mut removed = services.removed();
         let before = services.ports.load_full();
@@ -110,6 +115,7 @@ impl Chooser {
             let listen = listener.listen;
             let known = before.get(&listen);
             if let Some(known) = known.filter(|known| *known.listener == listener) {
+                known.port.set_ring_start(ring_start);
                 after.insert(listen, known.clone());
                 continue;
             }
@@ -118,6 +124,7 @@ impl Chooser {
                 || Arc::new(Port::new(listen, shared.events.clone())),
                 |known| Arc::clone(&known.port),
             );
+            port.set_ring_start(ring_start);
             dropped.extend(port.update(&listener, |listed| {
                 find_removed(&mut removed, listen, listed).unwrap_or_else(|| {
                     let events = shared.events.clone();

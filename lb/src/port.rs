@@ -31,6 +31,7 @@ use std::{
 };
 
 use arc_swap::{ArcSwap, Guard};
+use swarmlet_primitives::RingStart;
 
 pub(crate) use self::{
     affinity::{Affinity, Visitor},
@@ -211,6 +212,10 @@ impl Port {
             endpoint.leave();
         }
         removed
+    }
+
+    pub(crate) fn set_ring_start(&self, start: Option<RingStart>) {
+        self.lock().rotation.set_ring_start(start);
     }
 
     /// Removes the port from the table. Returns its endpoints.

@@ -7,19 +7,21 @@
 //! the first endpoint after the last chosen one wins. With equal weights the
 //! result is the plain cycle a, b, c, a, b, c.
 //!
-//! The ring is kept when the table changes. Existing endpoints keep their
-//! place, new ones are added at the end, and the next turn continues after the
-//! last chosen endpoint. So a table that does not change this port does not
-//! change its order. If each table restarted the ring, frequent changes would
-//! favour the first endpoint.
+//! A table that does not change a port's ready endpoints does not change its order. If they change, a node of a cluster
+//! takes the ring in the order of the table, and restarts at its own place ([`RingStart`]). A stand-alone balancer has no
+//! such place, and frequent restarts would favour the endpoints near it ([`RingRestarts`]). In both cases, endpoints keep
+//! their places, new ones are added at the end, and the next turn continues after the last chosen endpoint.
 //!
 //! Outlier detection can take endpoints out of the rotation, and shuffle the turns.
 
 mod local;
+mod restart;
 mod spread;
 mod turns;
 
 use std::collections::{BTreeMap, HashMap};
+
+use swarmlet_primitives::{RingRestarts, RingStart};
 
 pub(crate) use self::spread::hash;
 use self::spread::mix;
@@ -95,9 +97,12 @@ pub(crate) struct Rotation {
     /// The same for retries, which must not affect the order of other
     /// connections.
     next_retry: usize,
-    /// Start position on an empty ring. It differs between the balancers of a
-    /// cluster, so that they do not all start with the same endpoint.
+    /// Chooses the position on an empty ring without a `ring_start`.
     start: u64,
+    ring_start: Option<RingStart>,
+    restarts: RingRestarts,
+    /// The turns since the ready endpoints last changed.
+    turns: u64,
     /// Cached result of [`Rotation::is_panicking`], which changes only with the
     /// members.
     panicking: bool,
@@ -120,14 +125,16 @@ struct Member {
 }
 
 impl Rotation {
-    /// Creates an empty rotation. `start` is any number that differs on each
-    /// node.
+    /// Creates an empty rotation. `start` is a random number.
     pub(crate) fn new(start: u64) -> Self {
         Self {
             members: Vec::new(),
             next: 0,
             next_retry: 0,
             start,
+            ring_start: None,
+            restarts: RingRestarts::default(),
+            turns: 0,
             panicking: false,
             order: Order::InTurn,
             draws: start,
@@ -138,6 +145,8 @@ impl Rotation {
     /// Applies the candidates from a table. Endpoints that stay keep their
     /// ejections, unless they drain.
     pub(crate) fn update(&mut self, candidates: &[Candidate]) {
+        let before = self.ready();
+        let credits = Vec::from_iter(self.members.iter().map(|one| (one.key, one.credit)));
         self.change(|rotation| {
             let mut listed: HashMap<_, _> = candidates.iter().map(|one| (one.key, one)).collect();
             rotation.retain(|key| listed.contains_key(&key));
@@ -158,6 +167,9 @@ impl Rotation {
                 rotation.next_retry = rotation.next;
             }
         });
+        if self.ready() != before {
+            self.begin_ring(candidates, &before, &credits);
+        }
     }
 
     /// Removes an endpoint from the rotation until it is restored.
@@ -287,13 +299,13 @@ impl Rotation {
     fn take_turn(&mut self, eligible: impl Fn(&Member) -> bool) -> Option<EndpointKey> {
         if self.order == Order::Even && self.has_unequal_weights() {
             let index = self.draw(eligible)?;
+            self.turns += 1;
             return Some(self.members[index].key);
         }
         let len = self.members.len();
         let mut earned = 0;
         let mut richest: Option<usize> = None;
-        for step in 0..len {
-            let index = (self.next + step) % len;
+        for index in (self.next..len).chain(0..self.next.min(len)) {
             let member = &mut self.members[index];
             if !eligible(member) {
                 continue;
@@ -309,6 +321,7 @@ impl Rotation {
             .then(|| self.draw(|member| member.credit > 0 && eligible(member)));
         let index = drawn.flatten().or(richest)?;
         self.members[index].credit -= earned;
+        self.turns += 1;
         self.next = (index + 1) % len;
         Some(self.members[index].key)
     }

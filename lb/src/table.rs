@@ -14,6 +14,7 @@ use std::{
 };
 
 use serde::{Deserialize, Serialize};
+pub use swarmlet_primitives::RingStart;
 
 #[cfg(target_os = "linux")]
 pub(crate) use self::route::Redirected;
@@ -57,6 +58,9 @@ pub struct Table {
     /// Groups of endpoints that share the traffic of their listeners, and are compared.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub splits: Vec<Split>,
+    /// Where the round robin of each port begins; `None` for a random place.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ring_start: Option<RingStart>,
 }
 
 /// A host with one or more endpoints.

@@ -78,6 +78,54 @@ fn nodes_begin_at_different_places() {
     assert_eq!(turns(&mut rotation, 3), [3, 1, 2]);
 }
 
+fn three_nodes() -> [Rotation; 3] {
+    [0, 1, 2].map(|rank| {
+        let mut rotation = Rotation::new(0);
+        rotation.set_ring_start(Some(RingStart { rank, nodes: 3 }));
+        rotation
+    })
+}
+
+#[test]
+fn nodes_are_evenly_spaced_after_each_change_whatever_each_has_seen_before() {
+    let mut nodes = three_nodes();
+    let first_turns = |nodes: &mut [Rotation; 3], keys: &[u64]| {
+        let mut table = Vec::from_iter(keys.iter().copied().map(ready));
+        table.insert(0, draining(99));
+        nodes.each_mut().map(|rotation| {
+            rotation.update(&table);
+            turns(rotation, 1)[0]
+        })
+    };
+    assert_eq!(first_turns(&mut nodes, &[5]), [5, 5, 5]);
+    nodes[1].update(&[ready(5), ready(9)]);
+    assert_eq!(first_turns(&mut nodes, &Vec::from_iter(0..10)), [0, 3, 6]);
+    turns(&mut nodes[2], 13);
+    assert_eq!(first_turns(&mut nodes, &Vec::from_iter(1..11)), [1, 4, 7]);
+    assert_eq!(first_turns(&mut nodes, &[2, 4, 20]), [2, 4, 20]);
+    assert_eq!(first_turns(&mut nodes, &[2, 4, 20]), [4, 20, 2]);
+}
+
+#[test]
+fn nodes_spread_over_the_heaviest_endpoints() {
+    let table = [(1, 1), (2, 1), (3, 1), (4, 90), (5, 90), (6, 90)]
+        .map(|(key, weight)| weighted(key, weight));
+    let first = three_nodes().map(|mut rotation| {
+        rotation.update(&table);
+        turns(&mut rotation, 1)[0]
+    });
+    assert_eq!(first, [4, 5, 6]);
+}
+
+#[test]
+fn another_number_of_nodes_moves_only_a_ring_without_turns() {
+    let mut rotation = rotation(&[ready(1), ready(2), ready(3), ready(4)]);
+    rotation.set_ring_start(Some(RingStart { rank: 1, nodes: 2 }));
+    assert_eq!(turns(&mut rotation, 1), [3]);
+    rotation.set_ring_start(Some(RingStart { rank: 1, nodes: 4 }));
+    assert_eq!(turns(&mut rotation, 3), [4, 1, 2]);
+}
+
 #[test]
 fn ejected_endpoints_are_skipped_until_too_few_are_left() {
     let mut rotation = rotation(&[ready(1), ready(2), ready(3), draining(4)]);
@@ -256,6 +304,31 @@ fn run(steps: &[Step], rotation: &mut Rotation) -> Result<(), TestCaseError> {
 }
 
 proptest! {
+    /// An endpoint comes and goes, with few turns in between.
+    #[test]
+    fn frequent_changes_starve_no_endpoint(
+        rank in 0..3_usize,
+        weights in prop_oneof![(2..12_usize).prop_map(|len| vec![1; len]), prop::collection::vec(1..5_u32, 2..6)],
+        flapping_at in 0..12_usize,
+        between in 1..15_usize,
+    ) {
+        let staying = Vec::from_iter((0..).zip(&weights).map(|(key, weight)| weighted(key, *weight)));
+        let mut all = staying.clone();
+        all.insert(flapping_at % staying.len(), ready(99));
+        let mut rotation = three_nodes()[rank].clone();
+        let mut chosen = Vec::new();
+        for table in [&staying, &all].into_iter().cycle().take(400) {
+            rotation.update(table);
+            chosen.extend(turns(&mut rotation, between));
+        }
+        let total = all.iter().map(|one| one.weight as usize).sum::<usize>();
+        for one in staying {
+            let count = chosen.iter().filter(|key| **key == one.key.0).count();
+            let share = chosen.len() * one.weight as usize / total;
+            prop_assert!(2 * count >= share, "{one:?} has {count} of {share}");
+        }
+    }
+
     /// Only what the rules allow is ever chosen, whatever happened before, and
     /// over a stable set the counts differ by one at most.
     #[test]
@@ -264,6 +337,9 @@ proptest! {
         let without_retries: Vec<Step> =
             steps.into_iter().filter(|step| !matches!(step, Step::Retry(_))).collect();
         run(&without_retries, &mut Rotation::new(start))?;
+        for mut node in three_nodes() {
+            run(&without_retries, &mut node)?;
+        }
     }
 
     /// Whatever happened before, retries included, a stable set is served evenly.

@@ -23,9 +23,15 @@ pub fn turns(
         rotation.eject(key);
     }
     let members = rotation.in_rotation();
-    let weights = || members.iter().map(|&(_, weight)| u64::from(weight));
-    let len = weights().sum::<u64>().checked_div(weights().fold(0, gcd));
-    (0..len.unwrap_or(0)).map_while(move |_| usize::try_from(rotation.choose(&[])?.0).ok())
+    let len = round_len(members.iter().map(|&(_, weight)| weight));
+    (0..len).map_while(move |_| usize::try_from(rotation.choose(&[])?.0).ok())
+}
+
+/// The number of turns after which the order repeats.
+pub(super) fn round_len(weights: impl Iterator<Item = u32> + Clone) -> u64 {
+    let weights = weights.map(u64::from);
+    let divisor = weights.clone().fold(0, gcd);
+    weights.sum::<u64>().checked_div(divisor).unwrap_or(0)
 }
 
 fn gcd(one: u64, other: u64) -> u64 {
