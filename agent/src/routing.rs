@@ -16,7 +16,7 @@ use swarmlet_core::model::{
 };
 use swarmlet_core::release::Counted;
 use swarmlet_core::usage::Traffic;
-use swarmlet_primitives::Backoff;
+use swarmlet_primitives::{Backoff, RingStart};
 use swarmlet_proto::v1;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -79,6 +79,8 @@ pub struct RoutedTable {
     pub splits: Vec<Split>,
     /// `None` until a manager has sent it.
     pub kernel_key: Option<KernelKey>,
+    /// Where this node's round robins begin.
+    pub ring_start: Option<RingStart>,
 }
 
 /// A published port.
@@ -208,6 +210,7 @@ pub(crate) fn route(
         https: table.https.clone(),
         splits: table.splits.clone(),
         kernel_key: table.kernel_key,
+        ring_start: table.ring_start(node),
     }
 }
 

@@ -40,6 +40,7 @@ fn table() -> Table {
             endpoints: vec![endpoint],
         }],
         kernel_key: Some(crate::KernelKey([7; 16])),
+        balancing_nodes: Vec::new(),
         metrics_readers: Some(vec!["192.0.2.0/24".parse().unwrap()]),
         ..Table::default()
     }

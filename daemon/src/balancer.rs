@@ -115,7 +115,7 @@ pub(crate) struct Restarted {
 }
 
 enum Request {
-    Apply(RoutedTable, oneshot::Sender<Result<(), SinkError>>),
+    Apply(Box<RoutedTable>, oneshot::Sender<Result<(), SinkError>>),
     Generations(oneshot::Sender<Vec<Status>>),
     Restart(
         Option<Duration>,
@@ -298,7 +298,7 @@ impl TableSink for Balancer {
             if table.is_confirmed {
                 self.kernel_path.set_ports(translate::kernel_ports(&table));
             }
-            let request = Request::Apply(table, answer);
+            let request = Request::Apply(Box::new(table), answer);
             self.requests.send(request).await.map_err(|_| gone())?;
             let applied = applied.await.map_err(|_| gone())?;
             // The engine may give the address of a container that has left this table to the next one.

@@ -361,10 +361,10 @@ impl Owner {
     }
 
     fn apply(&mut self, table: Table) {
-        let listeners = listeners(&table);
+        let (listeners, ring_start) = (listeners(&table), table.ring_start);
         self.tables.set(Index::new(table));
         // Before clients are accepted, because an unknown port resets their connections.
-        self.chooser.update(listeners);
+        self.chooser.update_from(listeners, ring_start);
         self.prepare();
         self.tables.announce();
     }

@@ -10,7 +10,7 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 pub use swarmlet_bpf::{CREDENTIALS, Open, Protocol, Range};
-use swarmlet_lb::table::{ListenAddress, Policy};
+use swarmlet_lb::table::{ListenAddress, Policy, RingStart};
 use swarmlet_proto::bridge;
 
 /// The port of the resolvers.
@@ -43,6 +43,9 @@ pub struct Table {
     /// The directory with the [credentials](crate::credentials), if a task of this node has an IAM role.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub credentials: Option<PathBuf>,
+    /// Where this node's round robins begin.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ring_start: Option<RingStart>,
 }
 
 /// A port of a task of this node that a service publishes.

@@ -49,6 +49,7 @@ pub(super) fn table(table: &RoutedTable, http_port: u16) -> Table {
             .collect(),
         redirects: https.redirect.iter().map(redirect).collect(),
         splits: table.splits.iter().map(splits::split).collect(),
+        ring_start: table.ring_start,
     }
 }
 

@@ -125,6 +125,7 @@ impl Translator {
             published: Vec::new(),
             name_servers: name_servers(networks),
             credentials: networks.credentials.clone(),
+            ring_start: known.and_then(|table| table.ring_start(&networks.node)),
         }
     }
 

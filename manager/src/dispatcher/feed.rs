@@ -180,10 +180,12 @@ fn is_same(one: &Table, other: &Table) -> bool {
         zones,
         kernel_key,
         metrics_readers,
+        balancing_nodes,
     } = one;
     (listeners, relays, kernel_key) == (&other.listeners, &other.relays, &other.kernel_key)
         && (networks, https, splits) == (&other.networks, &other.https, &other.splits)
         && (zones, metrics_readers) == (&other.zones, &other.metrics_readers)
+        && *balancing_nodes == other.balancing_nodes
 }
 
 fn replace<T: PartialEq>(told: &mut Arc<T>, now: T) -> bool {

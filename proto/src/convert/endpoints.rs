@@ -48,6 +48,11 @@ impl From<&Table> for v1::EndpointTable {
             zones: (table.zones != Zones::default()).then(|| (&table.zones).into()),
             https: Some((&table.https).into()),
             metrics_readers: table.metrics_readers.encode(),
+            balancing_nodes: table
+                .balancing_nodes
+                .iter()
+                .map(ToString::to_string)
+                .collect(),
             kernel_key: table.kernel_key.map(|key| v1::KernelKey {
                 data: key.0.to_vec(),
             }),

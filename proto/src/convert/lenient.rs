@@ -86,6 +86,11 @@ impl LenientReader {
                     .redirect
                     .and_then(|it| self.keep(required("redirect", Some(it)))),
             },
+            balancing_nodes: message
+                .balancing_nodes
+                .iter()
+                .flat_map(|node| NodeId::parse(node))
+                .collect(),
             metrics_readers: message.metrics_readers.map(|list| {
                 list.networks
                     .iter()

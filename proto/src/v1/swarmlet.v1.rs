@@ -3984,6 +3984,9 @@ pub struct EndpointTable {
     /// Absent if every client may read metrics.
     #[prost(message, optional, tag = "670")]
     pub metrics_readers: ::core::option::Option<CidrList>,
+    /// The ids of the nodes that are not down, sorted. Empty from managers before version 0.6.
+    #[prost(string, repeated, tag = "980")]
+    pub balancing_nodes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CidrList {

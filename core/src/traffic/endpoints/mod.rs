@@ -32,6 +32,8 @@ mod zones;
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 
+use swarmlet_primitives::RingStart;
+
 use crate::model::{
     Cidr, LbPolicy, Node, NodeId, NodeState, PortMode, PortOptions, PortSpec, Protocol,
     ProxyProtocol, Service, ServiceId, Task, TaskId, TaskPort, TaskState, Version,
@@ -72,6 +74,20 @@ pub struct Table {
     pub kernel_key: Option<KernelKey>,
     /// The clients that may read the metrics of a node with a public address; `None` for all.
     pub metrics_readers: Option<Vec<Cidr>>,
+    /// The nodes that are not down, by identifier. Empty from managers before version 0.6.
+    pub balancing_nodes: Vec<NodeId>,
+}
+
+impl Table {
+    /// Where the round robins of a node begin; `None` if the table does not list the node.
+    #[must_use]
+    pub fn ring_start(&self, node: &NodeId) -> Option<RingStart> {
+        let rank = self.balancing_nodes.binary_search(node).ok()?;
+        Some(RingStart {
+            rank: rank.try_into().ok()?,
+            nodes: self.balancing_nodes.len().try_into().ok()?,
+        })
+    }
 }
 
 /// The secret with which the kernel paths of all nodes sign their connections to each other.
@@ -182,6 +198,11 @@ pub fn derive(state: &State) -> Table {
         splits,
         kernel_key: None,
         metrics_readers: metrics_readers(state),
+        balancing_nodes: state
+            .nodes()
+            .filter(|node| node.status.state != NodeState::Down)
+            .map(|node| node.id.clone())
+            .collect(),
     }
 }
 

@@ -48,6 +48,7 @@ fn tables_are_translated() {
         https: swarmlet_core::endpoints::Https::default(),
         splits: Vec::new(),
         kernel_key: None,
+        ring_start: None,
         version: 7,
         is_confirmed: false,
         listeners: vec![

@@ -78,6 +78,7 @@ fn networks(tasks: Vec<NetworkTask>, own: Vec<(TaskId, OwnTask)>) -> NodeNetwork
         zones: endpoints::Zones::default(),
         kernel_key: None,
         metrics_readers: None,
+        balancing_nodes: Vec::new(),
         relays: vec![relay(1, "10.0.0.1:2374"), relay(2, "10.0.0.2:2374")],
         networks: vec![NetworkTable {
             id: network(),

@@ -571,6 +571,7 @@ pub(crate) fn table() -> impl Strategy<Value = Table> {
         zones(),
         option::of(any::<[u8; 16]>().prop_map(KernelKey)),
         option::of(vec(subnet(), 0..3)),
+        vec(node_id(), 0..3),
     )
         .prop_map(
             |(
@@ -583,7 +584,9 @@ pub(crate) fn table() -> impl Strategy<Value = Table> {
                 zones,
                 kernel_key,
                 metrics_readers,
+                balancing_nodes,
             )| Table {
+                balancing_nodes,
                 metrics_readers,
                 zones,
                 kernel_key,
