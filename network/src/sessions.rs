@@ -8,6 +8,7 @@
 //! A task may answer from another socket, as TFTP does. This begins a session between the client and that port of the
 //! service's address. For a task on another host, it does so only until the port that the client has asked answers.
 
+mod ring;
 mod snapshot;
 
 use std::collections::HashMap;
@@ -20,6 +21,7 @@ use serde::{Deserialize, Serialize};
 use crate::index::{Holder, Index};
 use crate::judge::End;
 use crate::table::{Service, Task};
+use ring::Ring;
 pub(crate) use snapshot::Snapshot;
 
 /// A session ends when the client has sent nothing for one to two periods. Answers do not extend it: a
@@ -43,9 +45,9 @@ pub(crate) struct Sessions {
     /// The others, whose client has sent something in the previous one.
     previous: Period,
     began_at: Option<Instant>,
-    /// The number of sessions so far, by the service's address: its tasks take turns. With one number for all, a
-    /// client that alternates between two services could always reach the same task of each.
-    turns: HashMap<Ipv4Addr, usize>,
+    /// By the service's address. With one for all, a client that alternates between two services could always reach the
+    /// same task of each.
+    rings: HashMap<Ipv4Addr, Ring>,
 }
 
 #[derive(Debug, Default)]
@@ -146,14 +148,13 @@ impl Sessions {
             return None;
         };
         let node = &index.table().node;
-        let turn = self.turns.get(ends.service.ip()).copied().unwrap_or(0);
-        let task = choose(service, node, turn)?;
+        let ring = self.rings.entry(*ends.service.ip()).or_default();
+        let task = ring.take_turn(&candidates(service, node), index.table().ring_start)?;
         let end = End::new(task, ends.service.port());
         let source = match task.node == *node {
             true => self.free_source(ends, end.address)?,
             false => ends.client,
         };
-        self.turns.insert(*ends.service.ip(), turn.wrapping_add(1));
         Some(Route {
             source,
             node: task.node.clone(),
@@ -221,14 +222,12 @@ fn is_usable(index: &Index, route: &Route) -> bool {
 }
 
 /// The ready tasks take turns; if the service prefers them, only those of this node.
-fn choose<'a>(service: &'a Service, node: &str, turn: usize) -> Option<&'a Task> {
+fn candidates<'a>(service: &'a Service, node: &str) -> Vec<&'a Task> {
     let tasks = service.tasks.iter();
     let ready: Vec<_> = tasks.filter(|task| service.sends_to(task)).collect();
     let local = ready.iter().copied().filter(|task| task.node == node);
     let local: Vec<_> = local.filter(|_| service.prefer_local).collect();
-    let candidates = if local.is_empty() { ready } else { local };
-    let count = candidates.len().max(1);
-    candidates.get(turn % count).copied()
+    if local.is_empty() { ready } else { local }
 }
 
 #[cfg(test)]

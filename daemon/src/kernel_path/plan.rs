@@ -224,7 +224,7 @@ impl Planner<'_> {
         }
     }
 
-    /// One round as positions among the endpoints that have a place.
+    /// One round from this node's start, as positions among the endpoints that have a place.
     fn turns(
         &self,
         listener: &Listener,
@@ -239,7 +239,13 @@ impl Planner<'_> {
             .iter()
             .map(|it| it.and_then(|_| numbers.next()))
             .collect();
-        swarmlet_lb::turns(&listener.endpoints, |endpoint| is_ejected(&endpoint.id))
+        let turns = swarmlet_lb::turns(&listener.endpoints, |endpoint| is_ejected(&endpoint.id));
+        let mut turns = Vec::from_iter(turns);
+        let start = self.table.and_then(|table| table.ring_start);
+        let first = start.map_or(0, |start| start.position(turns.len()));
+        turns.rotate_left(first);
+        turns
+            .into_iter()
             .map(|turn| {
                 positions
                     .get(turn)

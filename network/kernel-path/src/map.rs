@@ -76,9 +76,15 @@ impl<K: Pod + Default + Ord, V: Pod + Default + Eq> Mirror<K, V> {
 
     pub(crate) fn set(&mut self, key: K, value: V) -> io::Result<()> {
         if self.written.get(&key) != Some(&value) {
-            self.map.set(&key, &value)?;
-            self.written.insert(key, value);
+            self.overwrite(key, value)?;
         }
+        Ok(())
+    }
+
+    /// Writes even the value that was last written, because the program may have changed it.
+    pub(crate) fn overwrite(&mut self, key: K, value: V) -> io::Result<()> {
+        self.map.set(&key, &value)?;
+        self.written.insert(key, value);
         Ok(())
     }
 

@@ -96,7 +96,8 @@ pub struct Front {
     pub address: FrontAddress,
     /// The endpoints that get connections, and those that only finish theirs.
     pub targets: Vec<Target>,
-    /// One round of new connections, as indexes of `targets`. If it is empty, the host's stack gets them.
+    /// One round of new connections, as indexes of `targets`. A changed round begins with its first turn. If it
+    /// is empty, the host's stack gets them.
     pub turns: Vec<u16>,
 }
 

@@ -1,12 +1,14 @@
 //! All maps, and the order in which a plan is written to them.
 
 use std::cell::Cell;
+use std::collections::BTreeMap;
 use std::hash::{BuildHasher, RandomState};
 use std::io;
 
 use aya::Ebpf;
 use aya::maps::{MapData, PerCpuArray};
 use swarmlet_bpf::map_error;
+use swarmlet_primitives::RingRestarts;
 
 use crate::layout::{
     Address, Answer, Container, Counter, Ejection, EjectionKey, Flow, Front, Ip, Label, Opening,
@@ -28,6 +30,8 @@ pub(crate) struct Store {
     fronts: Mirror<Address, Front>,
     turns: Mirror<TurnKey, Turn>,
     cursors: Mirror<u64, u64>,
+    /// By the cursor of each front.
+    rounds: BTreeMap<u64, Round>,
     pub(crate) labels: Mirror<u64, Label>,
     pub(crate) tallies: Mirror<u64, Tally>,
     pub(crate) answers: Mirror<Ip, Answer>,
@@ -38,6 +42,14 @@ pub(crate) struct Store {
     counters: PerCpuArray<MapData, u64>,
     /// [`Counter::Opened`] when the maps last had no connection.
     pub(crate) empty_at: Cell<Option<u64>>,
+}
+
+/// The present schedule of a front.
+#[derive(Default)]
+struct Round {
+    /// The value of its cursor before its first turn.
+    began_at: u64,
+    restarts: RingRestarts,
 }
 
 impl Store {
@@ -55,6 +67,7 @@ impl Store {
             fronts: Mirror::new(object, "fronts")?,
             turns: Mirror::new(object, "turns")?,
             cursors: Mirror::new(object, "cursors")?,
+            rounds: BTreeMap::new(),
             labels: Mirror::new(object, "labels")?,
             tallies: Mirror::new(object, "tallies")?,
             answers: Mirror::new(object, "answers")?,
@@ -127,7 +140,7 @@ impl Store {
             .retain(|device, _| tables.devices.contains(device))?;
         self.uplinks.extend(&tables.uplinks)?;
         for &cursor in &tables.cursors {
-            // Hosts that all began with the first turn would send their first connections to the same target.
+            // Source ports begin anywhere. The cursors of fronts are set below.
             self.cursors
                 .create(cursor, || RandomState::new().hash_one(cursor) >> 1)?;
         }
@@ -140,6 +153,37 @@ impl Store {
             self.tallies.create(target, Tally::default)?;
         }
         self.turns.extend(&tables.turns)?;
+        self.restart_changed_rounds(tables)?;
         self.fronts.replace(&tables.fronts)
+    }
+
+    /// Moves the cursor of each changed schedule to its first turn, unless that would starve the later ones.
+    fn restart_changed_rounds(&mut self, tables: &Tables) -> io::Result<()> {
+        let by_cursor = |fronts: &BTreeMap<Address, Front>| -> BTreeMap<u64, Front> {
+            fronts
+                .values()
+                .map(|front| (front.cursor, *front))
+                .collect()
+        };
+        let (before, after) = (by_cursor(self.fronts.written()), by_cursor(&tables.fronts));
+        self.rounds.retain(|cursor, _| after.contains_key(cursor));
+        for (cursor, front) in after.iter().filter(|(_, front)| front.turns > 0) {
+            let earlier = before.get(cursor);
+            if earlier.is_some_and(|earlier| earlier.schedule == front.schedule) {
+                continue;
+            }
+            let round = self.rounds.entry(*cursor).or_default();
+            let position = self.cursors.live().get(cursor)?.unwrap_or(0);
+            let turns = position.wrapping_sub(round.began_at);
+            let round_len = earlier.map_or(0, |earlier| earlier.turns.into());
+            // The same position in schedules that alternate could always be the same few targets.
+            round.began_at = if round.restarts.admit(turns, round_len) {
+                0
+            } else {
+                RandomState::new().hash_one(cursor) >> 1
+            };
+            self.cursors.overwrite(*cursor, round.began_at)?;
+        }
+        Ok(())
     }
 }
