@@ -1,5 +1,6 @@
 //! Displays progress on a terminal (lines that are updated in place) or in a file (one line for each change).
 
+use std::collections::BTreeSet;
 use std::io::IsTerminal;
 
 use indicatif::{MultiProgress, ProgressBar, ProgressDrawTarget, ProgressStyle};
@@ -24,6 +25,8 @@ pub(super) struct Display {
     output: Output,
     layout: Layout,
     last: Vec<Report>,
+    /// Each task of an update may bring the same advice again.
+    printed_advice: BTreeSet<String>,
 }
 
 enum Output {
@@ -52,6 +55,7 @@ impl Display {
             output,
             layout,
             last: Vec::new(),
+            printed_advice: BTreeSet::new(),
         }
     }
 
@@ -79,6 +83,11 @@ impl Display {
             Output::Lines => {
                 for (position, report) in reports.iter().enumerate() {
                     for line in lines::changes(self.layout, self.last.get(position), report) {
+                        eprintln!("{line}");
+                    }
+                }
+                for line in lines::advice(self.layout, reports) {
+                    if self.printed_advice.insert(line.clone()) {
                         eprintln!("{line}");
                     }
                 }

@@ -24,7 +24,14 @@ pub(super) fn screen(layout: Layout, reports: &[Report]) -> Vec<String> {
         _ => services_screen(reports),
     };
     lines.extend(outlooks(layout, reports));
+    lines.extend(advice(layout, reports));
     lines
+}
+
+/// How to shorten the present waits next time.
+pub(super) fn advice(layout: Layout, reports: &[Report]) -> impl Iterator<Item = String> {
+    let all = reports.iter().map(|report| &report.progress);
+    all.filter_map(move |progress| Some(named(layout, progress, progress.advice.clone()?)))
 }
 
 /// What the first open verdicts wait for, and for how long. Services that only wait for others are left out.

@@ -50,7 +50,7 @@ record!(DeploymentEnd {
 record!(Goal { aim; since = since_ms, earlier_update = earlier_update_ms, patience = patience_ns });
 record!(Progress {
     name, total, running, relieving, slots, waits_for, rolling_back, release, by_node, nowhere, job, outlook,
-    running_work;
+    running_work, advice;
     watching = watching_ns
 });
 record!(JobProgress { completed, at_once });

@@ -11489,6 +11489,8 @@ pub struct Progress {
     pub outlook: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(string, optional, tag = "660")]
     pub running_work: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(string, optional, tag = "980")]
+    pub advice: ::core::option::Option<::prost::alloc::string::String>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct JobProgress {

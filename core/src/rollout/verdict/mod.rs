@@ -36,6 +36,7 @@ mod outlook;
 mod ports;
 mod primary;
 mod requests;
+mod slow_drain;
 mod steps;
 mod tally;
 #[cfg(test)]
@@ -237,6 +238,7 @@ pub(crate) fn judge_alone(state: &State, id: &ServiceId, goal: &Goal, now: Times
         None => {
             report.progress.outlook = Some(case.outlook());
             report.progress.running_work = case.running_work();
+            report.progress.advice = slow_drain::advice(state, service, now);
         }
     }
     if report.failure().is_some() {

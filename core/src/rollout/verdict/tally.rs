@@ -48,6 +48,8 @@ pub struct Progress {
     pub outlook: Option<String>,
     /// A running task of the step or the job that the verdict waits for.
     pub running_work: Option<TaskId>,
+    /// How the user can shorten the present wait next time.
+    pub advice: Option<String>,
 }
 
 /// The progress of tasks that run to completion.
@@ -185,6 +187,7 @@ impl<'a> Tally<'a> {
             watching: None,
             outlook: None,
             running_work: None,
+            advice: None,
         }
     }
 

@@ -3,8 +3,8 @@ use std::net::SocketAddr;
 use super::*;
 use crate::command::Command;
 use crate::model::{
-    Availability, ContainerStatus, Dependency, FailureAction, NodeState, PortProblem, Probed,
-    Protocol, ServiceMode, ServiceSpec, TaskStatus, UpdateOrder,
+    Availability, ContainerStatus, Dependency, FailureAction, NodeState, PortProblem, PortRoute,
+    Probed, Protocol, ServiceMode, ServiceSpec, TaskStatus, UpdateOrder,
 };
 use crate::testing::{World, ingress, node_id, observed, service_id, spec};
 
@@ -405,6 +405,35 @@ fn a_task_that_moves_counts_until_its_successor_runs() {
     let progress = waiting.report().progress;
     assert_eq!((progress.running, progress.relieving), (1, 1));
     assert_eq!(waiting.verdict(), "open");
+}
+
+#[test]
+fn a_long_drain_on_a_plain_port_names_the_route_as_its_cure() {
+    for (route, is_named) in [(None, true), (Some(PortRoute::default()), false)] {
+        let mut port = ingress(8102, 80);
+        port.options.route = route;
+        let mut waiting = Waiting::converged(1, |spec| spec.ports = vec![port]);
+        waiting.world.update(1, |spec| spec.task.force_update += 1);
+        waiting.again(Aim::Update);
+        for state in [TaskState::Ready, TaskState::Running] {
+            if waiting
+                .world
+                .state
+                .tasks()
+                .all(|task| task.draining.is_none())
+            {
+                waiting.tell(1, state, |_| {});
+            }
+        }
+        assert_eq!(waiting.report().progress.advice, None);
+        waiting.world.pass(Duration::from_secs(3));
+        let advice =
+            "drains wait for idle connections of port 8102: for HTTP, add path=/ (x-path: /)";
+        assert_eq!(
+            waiting.report().progress.advice.as_deref(),
+            is_named.then_some(advice)
+        );
+    }
 }
 
 #[test]

@@ -1,0 +1,27 @@
+//! Explains a drain that outlasts ordinary requests. Only a route can tell an idle connection from a busy one.
+
+use std::time::Duration;
+
+use crate::model::{PortMode, PortSpec, Protocol, Service, Task, TaskState, Timestamp};
+use crate::state::State;
+
+/// Most requests have ended by then.
+const SLOW_DRAIN: Duration = Duration::from_secs(3);
+
+/// [`Progress::advice`](super::Progress::advice). A terminal cuts it after one line.
+pub(super) fn advice(state: &State, service: &Service, now: Timestamp) -> Option<String> {
+    let is_plain = |port: &&PortSpec| {
+        (port.mode, port.protocol) == (PortMode::Ingress, Protocol::Tcp)
+            && port.options.tls.is_none()
+            && !port.options.reads_http()
+    };
+    let is_slow = |task: &Task| {
+        let since = task.draining.map(|draining| now.since(draining.since));
+        task.is_live() && task.desired <= TaskState::Running && since >= Some(SLOW_DRAIN)
+    };
+    let port = service.spec.ports.iter().find(is_plain)?.published;
+    let is_waiting = state.tasks_of(&service.id).any(is_slow);
+    is_waiting.then(|| {
+        format!("drains wait for idle connections of port {port}: for HTTP, add path=/ (x-path: /)")
+    })
+}
