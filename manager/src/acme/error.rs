@@ -26,10 +26,9 @@ pub(crate) enum AcmeError {
     Refused(String),
     #[error("the certificate authority does not know the URL: {0}")]
     NotFound(String),
-    #[error("the certificate authority could not validate the name: {detail}. {advice}")]
+    #[error("the certificate authority could not validate the name: {detail}")]
     NotValidated {
         detail: String,
-        advice: String,
         challenge: Challenge,
     },
     #[error(

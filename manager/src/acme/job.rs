@@ -21,7 +21,6 @@ use instant_acme::{
 };
 use swarmlet_core::certificates::{self, Advice, Challenge, Step};
 use swarmlet_core::model::{AcmeAccount, AcmeOrder, Certificate, Content, Timestamp, Version};
-use swarmlet_core::state::State;
 use swarmlet_proto::server_certificate::Leaf;
 use time::OffsetDateTime;
 use tokio::time::sleep;
@@ -84,14 +83,12 @@ impl Job {
                 Err(error) => {
                     tracing::warn!(name, %error, "cannot obtain a certificate");
                     self.login.forget();
-                    self.record
-                        .failed(error.setback(), &error.to_string(), self.raft.now());
-                    if let AcmeError::NotValidated { challenge, .. } = error {
-                        self.record.switch_challenge(
-                            &self.raft.state(),
-                            challenge,
-                            self.raft.now(),
-                        );
+                    let now = self.raft.now();
+                    if let AcmeError::NotValidated { challenge, detail } = &error {
+                        self.record
+                            .not_validated(&self.raft.state(), *challenge, detail, now);
+                    } else {
+                        self.record.failed(error.setback(), &error.to_string(), now);
                     }
                 }
             },
@@ -128,7 +125,7 @@ impl Job {
                 }
                 OrderStatus::Ready | OrderStatus::Processing | OrderStatus::Valid => {}
                 OrderStatus::Invalid => {
-                    return Err(verdict(&mut order, &stored, &self.raft.state()).await);
+                    return Err(verdict(&mut order, &stored).await);
                 }
             }
             if order.state().status == OrderStatus::Valid {
@@ -315,7 +312,7 @@ fn challenge_type(challenge: Challenge) -> ChallengeType {
 }
 
 /// Why an order is invalid. The challenge usually has the better explanation.
-async fn verdict(order: &mut Order, stored: &AcmeOrder, state: &State) -> AcmeError {
+async fn verdict(order: &mut Order, stored: &AcmeOrder) -> AcmeError {
     let mut authorizations = order.authorizations();
     if let Some(Ok(authorization)) = authorizations.next().await
         && let Some(problem) = authorization
@@ -325,7 +322,6 @@ async fn verdict(order: &mut Order, stored: &AcmeOrder, state: &State) -> AcmeEr
     {
         return AcmeError::NotValidated {
             detail: detail(problem),
-            advice: certificates::validation_advice(state),
             challenge: stored.challenge_kind(),
         };
     }

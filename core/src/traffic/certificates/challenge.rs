@@ -1,7 +1,9 @@
 //! Chooses how the authority validates a name. A name keeps its challenge until that fails.
 
+use std::fmt;
 use std::time::Duration;
 
+use super::Setback;
 use crate::endpoints::{self, Listener};
 use crate::model::{AcmeOrder, Certificate, NodeState, Timestamp};
 use crate::rules::is_in_force;
@@ -10,9 +12,9 @@ use crate::state::State;
 /// Balancers of earlier schemas do not answer HTTP-01.
 const HTTP_SCHEMA: u32 = 5;
 
-/// Minutes to wait after both challenges have failed; the last value repeats. An hour thus has at most four of the five
-/// failures that Let's Encrypt allows.
-const AFTER_BOTH: [u64; 4] = [5, 60, 120, 360];
+/// Minutes to wait after both challenges have failed; the last value repeats. Let's Encrypt allows five failures at once,
+/// and one more every 12 minutes. It pauses a name after weeks of hourly failures, so the last values are longer.
+const AFTER_BOTH: [u64; 6] = [5, 20, 30, 60, 120, 360];
 
 /// A way to prove that a name leads to the cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -69,6 +71,15 @@ fn answers_http(state: &State) -> bool {
     table.https.redirect.is_some() || table.listeners.iter().any(is_plain_http)
 }
 
+impl fmt::Display for Challenge {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::TlsAlpn => "tls-alpn-01",
+            Self::Http => "http-01",
+        })
+    }
+}
+
 impl AcmeOrder {
     /// The challenge that the order has prepared.
     #[must_use]
@@ -82,6 +93,33 @@ impl AcmeOrder {
 }
 
 impl Certificate {
+    /// Records that the authority could not validate the name, and switches the challenge. After both challenges, the
+    /// reason has both errors, because either may show the cause.
+    pub fn not_validated(
+        &mut self,
+        state: &State,
+        failed: Challenge,
+        detail: &str,
+        now: Timestamp,
+    ) {
+        let advice = format!(". {}", validation_advice(state));
+        let first = self
+            .failure
+            .as_ref()
+            .filter(|failure| failure.refusals % 2 == 1 && answers_http(state));
+        let reason = match first.map(|failure| failure.reason.as_str()) {
+            Some(first) => {
+                let first = first.strip_suffix(&advice).unwrap_or(first);
+                format!("{first} (then with {failed}: {detail}){advice}")
+            }
+            None => {
+                format!("the certificate authority could not validate the name: {detail}{advice}")
+            }
+        };
+        self.failed(Setback::Refused, &reason, now);
+        self.switch_challenge(state, failed, now);
+    }
+
     /// Follows [`Certificate::failed`] if the authority could not validate the name. Each attempt tries both challenges.
     pub fn switch_challenge(&mut self, state: &State, failed: Challenge, now: Timestamp) {
         if !answers_http(state) {

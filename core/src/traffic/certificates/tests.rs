@@ -418,26 +418,24 @@ fn failed_challenges_alternate_within_the_limit_and_a_renewal_uses_the_one_that_
     use Challenge::{Http, TlsAlpn};
     let mut world = World::with_name();
     let (begin, mut tried) = (world.now, Vec::new());
-    for _ in 0..5 {
+    for _ in 0..10 {
         let state = world.state.clone();
         let challenge = challenges(&state, &record(&state, NAME))[0];
         tried.push((world.now.since(begin).as_secs() / 60, challenge));
         world.note(|record, now| {
-            record.failed(Setback::Refused, "no answer", now);
-            record.switch_challenge(&state, challenge, now);
+            record.not_validated(&state, challenge, &format!("error {}", tried.len()), now);
         });
         world.now = record(&world.state, NAME).failure.unwrap().retry_at;
     }
+    let expected = [0, 5, 25, 55, 115].map(|minute| [(minute, TlsAlpn), (minute, Http)]);
+    assert_eq!(tried, expected.concat());
     assert_eq!(
-        tried,
-        [
-            (0, TlsAlpn),
-            (0, Http),
-            (5, TlsAlpn),
-            (5, Http),
-            (65, TlsAlpn)
-        ]
+        record(&world.state, NAME).failure.unwrap().reason,
+        "the certificate authority could not validate the name: error 9 (then with http-01: error 10). Check that its A \
+         and AAAA records point to the nodes, and that port 443 is open to the internet as plain TCP, or port 80 for HTTP"
     );
+    let state = world.state.clone();
+    world.note(|record, now| record.not_validated(&state, TlsAlpn, "no answer", now));
     world.issue();
     assert_eq!(
         challenges(&world.state, &record(&world.state, NAME)),
