@@ -201,7 +201,7 @@ fn fields(text: &str) -> Result<Vec<(String, &str)>, String> {
                 // Otherwise a mistyped option would become a name.
                 if !field.contains('.') {
                     return Err(format!(
-                        "invalid field: {field}: expected KEY=VALUE, raw, strip-path, http1-only, task-port or passthrough; for \
+                        "invalid field: {field}: expected KEY=VALUE, raw, strip-path, http1-only, no-keepalive, task-port or passthrough; for \
                          another host name without a dot, write host={field}"
                     ));
                 }
@@ -209,7 +209,7 @@ fn fields(text: &str) -> Result<Vec<(String, &str)>, String> {
             }
             None => {
                 return Err(format!(
-                    "invalid field: {field}: expected KEY=VALUE, raw, strip-path, http1-only, task-port or \
+                    "invalid field: {field}: expected KEY=VALUE, raw, strip-path, http1-only, no-keepalive, task-port or \
                  passthrough"
                 ));
             }
@@ -548,7 +548,7 @@ mod tests {
             (
                 "80:80,mode=host",
                 "invalid field key: mode: only tls, cert, raw, host, path, strip-path, trust-proxy, redirect-to, basic-auth, allow, \
-                 response-timeout, trust-header, http1-only, passthrough, task-port, proxy-protocol, accept-proxy and forward can follow 80:80; the long form is published=…,target=…,mode=host",
+                 response-timeout, trust-header, http1-only, passthrough, task-port, no-keepalive, proxy-protocol, accept-proxy and forward can follow 80:80; the long form is published=…,target=…,mode=host",
             ),
             (
                 "80:80,path=/a,path=/b",
@@ -556,7 +556,7 @@ mod tests {
             ),
             (
                 "80:80,host=a.test,strippath",
-                "invalid field: strippath: expected KEY=VALUE, raw, strip-path, http1-only, task-port or passthrough; for \
+                "invalid field: strippath: expected KEY=VALUE, raw, strip-path, http1-only, no-keepalive, task-port or passthrough; for \
                  another host name without a dot, write host=strippath",
             ),
             (
@@ -569,17 +569,17 @@ mod tests {
             ),
             (
                 "80:80,",
-                "invalid field: : expected KEY=VALUE, raw, strip-path, http1-only, task-port or passthrough",
+                "invalid field: : expected KEY=VALUE, raw, strip-path, http1-only, no-keepalive, task-port or passthrough",
             ),
             (
                 "target=80,foo=1",
                 "invalid field key: foo: expected target, published, protocol, mode, \
                  host_ip, tls, cert, raw, host, path, strip-path, trust-proxy, redirect-to, basic-auth, allow, \
-                 response-timeout, trust-header, http1-only, passthrough, task-port, proxy-protocol, accept-proxy or forward",
+                 response-timeout, trust-header, http1-only, passthrough, task-port, no-keepalive, proxy-protocol, accept-proxy or forward",
             ),
             (
                 "target=80,foo",
-                "invalid field: foo: expected KEY=VALUE, raw, strip-path, http1-only, task-port or passthrough",
+                "invalid field: foo: expected KEY=VALUE, raw, strip-path, http1-only, no-keepalive, task-port or passthrough",
             ),
         ] {
             assert_eq!(port(text), Err(expected.to_owned()), "{text:?}");

@@ -83,6 +83,7 @@ rows! {
     HTTP1_ONLY: "http1-only", Switch, 4, "HTTP/1 only", "do not offer HTTP/2";
     PASSTHROUGH: "passthrough", Switch, 4, "Passthrough", "let the task terminate TLS for the names of tls=";
     TASK_PORT: "task-port", Switch, 5, "Task port", "with tls=, reach other hosts unencrypted, by a port that bypasses TLS";
+    NO_KEEPALIVE: "no-keepalive", Switch, 6, "No keep-alive", "open a new connection to the task for each request";
 }
 
 impl RouteOption {

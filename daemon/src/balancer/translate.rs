@@ -138,6 +138,7 @@ fn route(route: &PortRoute, passwords: &[Passwords]) -> table::Route {
         basic_auth: route.option(RouteOption::BASIC_AUTH).map(credentials),
         trust_headers: RouteOption::TRUST_HEADER.values(route),
         http1_only: route.option(RouteOption::HTTP1_ONLY).is_some(),
+        no_keepalive: route.option(RouteOption::NO_KEEPALIVE).is_some(),
         passthrough: route.option(RouteOption::PASSTHROUGH).is_some(),
         ..table::Route::default()
     }

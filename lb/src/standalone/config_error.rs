@@ -9,7 +9,7 @@ use toml::{
 };
 
 /// Allowed values for each key.
-const ALLOWED: [(&str, &str); 47] = [
+const ALLOWED: [(&str, &str); 48] = [
     (
         "accept_proxy",
         "networks, as in [\"10.0.0.0/8\", \"fd00::1\"]",
@@ -59,6 +59,7 @@ const ALLOWED: [(&str, &str); 47] = [
         "names",
         "host names, as in [\"example.com\", \"*.example.com\"]",
     ),
+    ("no_keepalive", YES_OR_NO),
     ("passthrough", YES_OR_NO),
     ("path", PATH),
     (

@@ -127,6 +127,7 @@ struct RawRoute {
     response_timeout_ms: Option<NonZeroU64>,
     trust_headers: Vec<String>,
     http1_only: bool,
+    no_keepalive: bool,
 }
 
 #[derive(Debug, Deserialize)]
@@ -375,6 +376,7 @@ fn route(raw: &RawRoute) -> Route {
         response_timeout_ms: raw.response_timeout_ms.map(u64::from),
         trust_headers: lower(&raw.trust_headers),
         http1_only: raw.http1_only,
+        no_keepalive: raw.no_keepalive,
         ..Route::default()
     }
 }

@@ -33,6 +33,9 @@ pub struct Route {
     pub trust_headers: Vec<String>,
     /// Refuses HTTP/2.
     pub http1_only: bool,
+    /// Asks endpoints to close the connection after each request of HTTP/1.1.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub no_keepalive: bool,
     /// With TLS: the endpoints terminate it, and get the client's bytes unchanged. Other options then have no effect.
     pub passthrough: bool,
     /// Empty, except on the control socket. A balancer of 0.2.0 ignores guards, and one of 0.3.0 `passthrough`, so they must

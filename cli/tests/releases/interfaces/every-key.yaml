@@ -144,7 +144,7 @@ services:
     ports:
       - {target: 80, published: 8090, x-host: api.test, x-path: /api, x-strip-path: true, x-trust-proxy: 10.0.0.0/16}
       - {target: 81, published: 8094, x-host: a.test, x-redirect-to: a.test, x-basic-auth: outside, x-allow: 10.0.0.0/8, x-response-timeout: 30s}
-      - {target: 82, published: 8098, x-trust-proxy: 10.0.0.0/8, x-trust-header: X-Forwarded-User, x-http1-only: true}
+      - {target: 82, published: 8098, x-trust-proxy: 10.0.0.0/8, x-trust-header: X-Forwarded-User, x-http1-only: true, x-no-keepalive: true}
       - {target: 83, published: 8096, x-tls: own.test, x-passthrough: true}
       - {target: 83, published: 8097, x-tls: {names: own.test, passthrough: true}}
       - {target: 84, published: 8099, x-tls: direct.test, x-task-port: true}

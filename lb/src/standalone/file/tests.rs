@@ -292,7 +292,7 @@ fn every_key_says_what_it_may_be() {
         ("[[listeners]]\ntls.", "names certificate raw passthrough"),
         (
             "[[listeners]]\nroute.",
-            "hosts path strip_path trust_proxy cookie response_timeout_ms trust_headers http1_only",
+            "hosts path strip_path trust_proxy cookie response_timeout_ms trust_headers http1_only no_keepalive",
         ),
         ("access_log.", "path format"),
     ] {
