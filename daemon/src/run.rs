@@ -70,6 +70,7 @@ async fn serve(layout: Layout, settings: Settings, mode: Mode, socket: &Path) ->
     }
     let http = http::bind(settings.stored.http).await?;
     sysctl::reuse_time_wait();
+    sysctl::allow_receive_buffers();
     let phase = if record.is_some() {
         Phase::Starting
     } else {

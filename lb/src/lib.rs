@@ -28,6 +28,7 @@
 //! * [`proxy`]: the PROXY protocol, which carries the client's address;
 //! * `budget` and `sources`: the memory limit for all connections, and the connection limits
 //!   for each source;
+//! * [`socket_buffers`]: the limits of kernel memory for each connection;
 //! * [`choice`]: the same choices for connections that other code of the process has accepted,
 //!   and [`Extension`]: how such code takes part;
 //! * [`access`]: the access log;
@@ -117,6 +118,8 @@ pub mod settings;
 mod shared;
 #[cfg(target_os = "linux")]
 mod socket;
+#[cfg(target_os = "linux")]
+pub mod socket_buffers;
 mod sources;
 #[cfg(target_os = "linux")]
 pub mod standalone;

@@ -13,7 +13,13 @@ use rustix::{
     net::{AddressFamily, SocketFlags, SocketType, ipproto, sockopt},
 };
 
-use crate::{connection::ConnectFailure, extension::Failure, health::Outcome, syscall};
+use crate::{
+    connection::ConnectFailure,
+    extension::Failure,
+    health::Outcome,
+    socket_buffers::{ReceiveLimit, limit_unsent},
+    syscall,
+};
 
 /// Silence after which the kernel sends the first keepalive probe. After three
 /// unanswered probes, a vanished peer is detected after 55 s; the goal is less than a
@@ -36,7 +42,7 @@ pub(crate) fn set_lasting_options(socket: impl AsFd) -> io::Result<()> {
     sockopt::set_tcp_keepidle(socket, KEEPALIVE_AFTER)?;
     sockopt::set_tcp_keepintvl(socket, KEEPALIVE_INTERVAL)?;
     sockopt::set_tcp_keepcnt(socket, KEEPALIVE_COUNT)?;
-    Ok(())
+    limit_unsent(socket)
 }
 
 /// Makes closing the socket send RST instead of FIN.
@@ -61,6 +67,7 @@ pub(crate) struct Socket {
     in_order: bool,
     /// See [`Opening::WithBytes`].
     holds_acknowledgements: bool,
+    receive_limit: ReceiveLimit,
 }
 
 /// How the handshake of a connect ends.
@@ -81,6 +88,7 @@ impl Socket {
             resets: true,
             in_order: false,
             holds_acknowledgements: false,
+            receive_limit: ReceiveLimit::default(),
         }
     }
 
@@ -91,6 +99,7 @@ impl Socket {
             resets: false,
             in_order: false,
             holds_acknowledgements: false,
+            receive_limit: ReceiveLimit::default(),
         }
     }
 
@@ -122,6 +131,13 @@ impl Socket {
         if std::mem::take(&mut self.holds_acknowledgements) {
             // A failure costs only time.
             let _ = sockopt::set_tcp_quickack(&self.fd, true);
+        }
+    }
+
+    /// Keeps the receive buffer within its limit.
+    pub(crate) fn note_received(&mut self, len: usize) {
+        if self.receive_limit.is_due(len) {
+            self.receive_limit.apply(&self.fd);
         }
     }
 
@@ -165,6 +181,7 @@ impl Socket {
     /// Sets the options that matter from the second message on.
     pub(crate) fn settle_messages(&mut self) -> io::Result<()> {
         sockopt::set_tcp_nodelay(&self.fd, true)?;
+        limit_unsent(&self.fd)?;
         self.reset_when_closed()
     }
 

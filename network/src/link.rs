@@ -17,6 +17,7 @@ use arc_swap::ArcSwap;
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 use socket2::{SockRef, TcpKeepalive};
+use swarmlet_lb::socket_buffers::limit_unsent;
 use tokio::io::AsyncReadExt as _;
 use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
@@ -365,6 +366,7 @@ impl Peer {
 /// Prepares a new connection between two relays. It fails once the other host has not answered for `patience`.
 pub(crate) fn prepare(socket: TcpStream, patience: Duration) -> io::Result<Watched> {
     socket.set_nodelay(true)?;
+    limit_unsent(&socket)?;
     let probing = patience.saturating_sub(KEEPALIVE_AFTER);
     let keepalive = TcpKeepalive::new()
         .with_time(KEEPALIVE_AFTER)

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use rustix::io::Errno;
 use socket2::{Domain, Protocol, SockRef, Socket, TcpKeepalive, Type};
 use swarmlet_lb::choice::Failure;
+use swarmlet_lb::socket_buffers::{limit_local_receive_buffer, limit_unsent};
 use tokio::net::{TcpListener, TcpSocket, TcpStream, UdpSocket};
 use tokio::sync::Mutex;
 use tokio::time::{sleep, timeout};
@@ -112,6 +113,8 @@ fn failure(error: &io::Error) -> Failure {
 /// Sets the options of a connection with a container.
 pub(crate) fn prepare(socket: &TcpStream) -> io::Result<()> {
     socket.set_nodelay(true)?;
+    limit_unsent(socket)?;
+    limit_local_receive_buffer(socket)?;
     let keepalive = TcpKeepalive::new()
         .with_time(KEEPALIVE_AFTER)
         .with_interval(KEEPALIVE_INTERVAL);
@@ -123,7 +126,7 @@ pub(crate) fn prepare(socket: &TcpStream) -> io::Result<()> {
 pub(crate) struct Pairs(Mutex<Option<TcpListener>>);
 
 impl Pairs {
-    /// Both ends of a new connection. The first one has no options yet.
+    /// Both ends of a new connection. The first one has only a limit of its buffer.
     pub(crate) async fn connect(&self) -> io::Result<(OwnedFd, TcpStream)> {
         let mut listener = self.0.lock().await;
         let connected = timeout(PAIR_TIMEOUT, connect_pair(&mut listener)).await;
@@ -134,6 +137,7 @@ impl Pairs {
         }
         let (near, far) = connected?;
         prepare(&far)?;
+        limit_local_receive_buffer(&near)?;
         Ok((near, far))
     }
 }

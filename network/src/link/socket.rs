@@ -4,6 +4,7 @@ use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
+use swarmlet_lb::socket_buffers::ReceiveLimit;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 
@@ -17,6 +18,7 @@ pub(crate) struct Watched {
     watchdog: Watchdog,
     /// For the next read.
     size: Size,
+    receive_limit: ReceiveLimit,
 }
 
 impl Watched {
@@ -25,6 +27,7 @@ impl Watched {
             socket,
             watchdog,
             size: Size::default(),
+            receive_limit: ReceiveLimit::default(),
         }
     }
 
@@ -60,6 +63,9 @@ impl Watched {
         })?;
         ready!(read)?;
         self.size = Size::after(len);
+        if self.receive_limit.is_due(len) {
+            self.receive_limit.apply(&self.socket);
+        }
         Poll::Ready(Ok(len))
     }
 

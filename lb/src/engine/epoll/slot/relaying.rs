@@ -131,6 +131,13 @@ impl Slot {
         drained: bool,
         tools: &mut Tools,
     ) -> u32 {
+        let source = match from {
+            Side::Client => &mut self.client,
+            Side::Endpoint => &mut self.endpoint,
+        };
+        if let Some(source) = source {
+            source.note_received(received);
+        }
         let bytes = u32::try_from(received).unwrap_or(u32::MAX);
         let event = Event::Received {
             from,
