@@ -5,8 +5,8 @@
 //!  +--failed, tries left--+
 //!  v                      |
 //! new ---------------> connecting ----> relaying --both ended--> over (closed)
-//!  ^ ^                    |                |
-//!  | |                    | no endpoint    +--error, RST, silence--+
+//!  ^ ^                    |              |  +--silence-------------+
+//!  | |                    | no endpoint  +--error, RST--> resetting+
 //!  | |                    v                                        v
 //!  | +---its turn----- waiting --none is expected, or too late--> over (reset)
 //!  |                                                               ^
@@ -32,16 +32,21 @@
 //!   still unsent. This is the backpressure: each direction holds at most one
 //!   receive's worth of bytes.
 //! * Each direction passes on an end (FIN) after its last byte. An abnormal end
-//!   is always passed on as a reset, never as a FIN.
+//!   is always passed on as a reset, never as a FIN. It follows the last byte too, unless the
+//!   receiver has stopped reading.
 
 mod exchange;
 mod flow;
+mod resetting;
 #[cfg(any(test, fuzzing))]
 pub(crate) mod world;
 
 pub use self::exchange::Finding;
-pub(crate) use self::exchange::{ConnectFailure, Event, Limits, Moved, Operation, Side, Step};
+pub(crate) use self::exchange::{
+    ConnectFailure, Event, Limits, Moved, Operation, SendQueue, Side, Step,
+};
 use self::flow::{Flow, MAX_LIMIT, MIN_LIMIT, Phase};
+pub(crate) use self::resetting::next_queue_check_ms;
 
 /// Maximum number of connects for one client. More would keep the client waiting
 /// longer than a new attempt takes, and would multiply the connects while all
@@ -97,6 +102,8 @@ enum Stage {
     /// The client pauses until `active_at_ms`.
     Pausing,
     Relaying,
+    /// This side has failed, and the other one still gets its bytes.
+    Resetting(Side),
     Failed,
     Over,
 }
@@ -185,7 +192,7 @@ impl Connection {
                 peer.readable = true;
                 peer.hung_up = true;
             }
-            Event::Failing(side) => self.note_failing(side),
+            Event::Failing(side) => self.note_failing(side, now_ms),
             Event::Received {
                 from,
                 bytes,
@@ -193,14 +200,15 @@ impl Connection {
             } => self.note_received(from, bytes, drained, now_ms),
             Event::ReceiveBlocked(side) => self.note_blocked(side),
             Event::Ended(side) => {
-                let failing = self.peer_mut(side).failing;
                 self.flow_from(side).end();
                 self.note_life(now_ms);
-                if failing || self.stage == Stage::Header {
-                    // The end was overtaken by a reset, or came without a
-                    // reported cause.
+                if self.stage == Stage::Header {
                     self.fail();
                 }
+            }
+            Event::ReceiveFailed(side) => {
+                self.flow_from(side).end();
+                self.note_failing(side, now_ms);
             }
             Event::Sent { to, bytes } => {
                 self.flow_from(to.other()).sent(bytes);
@@ -214,6 +222,7 @@ impl Connection {
             Event::Failed(_) | Event::HeaderRefused | Event::NoEndpoint => self.fail(),
             Event::Timer => self.note_timer(now_ms, limits),
             Event::Inspected(finding) => self.note_finding(finding, now_ms, limits),
+            Event::QueueInspected(queue) => self.note_queue(queue, now_ms),
         }
     }
 
@@ -244,6 +253,7 @@ impl Connection {
                 Some(Operation::Abandon(failure))
             }
             Stage::Relaying => self.next_of_relay(limits),
+            Stage::Resetting(failed) => self.next_before_reset(failed, limits),
             Stage::Failed => {
                 self.stage = Stage::Over;
                 Some(Operation::Reset)
@@ -290,10 +300,6 @@ impl Connection {
             if let Some(operation) = self.next_of_flow(from) {
                 return Some(operation);
             }
-            if self.stage != Stage::Relaying {
-                self.stage = Stage::Over;
-                return Some(Operation::Reset);
-            }
         }
         if self.up.phase == Phase::Ended && self.down.phase == Phase::Ended {
             self.stage = Stage::Over;
@@ -318,16 +324,17 @@ impl Connection {
         if flow.is_holding() && !(flow.is_greeting() && may_receive) {
             if sink.writable {
                 flow.sending = true;
-                return Some(match flow.phase {
-                    Phase::Open => Operation::Send { to },
-                    Phase::Ending | Phase::Ended => Operation::SendLast { to },
+                return Some(if flow.phase == Phase::Open || source.failing {
+                    Operation::Send { to }
+                } else {
+                    Operation::SendLast { to }
                 });
             }
         } else if flow.phase == Phase::Ending {
             flow.phase = Phase::Ended;
             // The second FIN needs no separate shutdown: closing the socket sends
             // it.
-            if !other_ended {
+            if !other_ended && !source.failing {
                 return Some(Operation::ShutDown(to));
             }
         } else if may_receive {
@@ -337,33 +344,7 @@ impl Connection {
                 limit: flow.limit(),
             });
         }
-        if source.failing {
-            // The other side may never take the bytes that precede the reset, so
-            // the reset is passed on now.
-            self.fail();
-        }
         None
-    }
-
-    fn note_failing(&mut self, side: Side) {
-        let peer = self.peer_mut(side);
-        peer.failing = true;
-        peer.readable = true;
-        match self.stage {
-            Stage::Header
-            | Stage::New
-            | Stage::Connecting
-            | Stage::Bypassing
-            | Stage::Abandoning(_)
-            | Stage::Stranded
-            | Stage::Asking
-            | Stage::Pausing
-                if side == Side::Client =>
-            {
-                self.fail();
-            }
-            _ => {}
-        }
     }
 
     fn note_waited(&mut self, step: Step, now_ms: u64) {
@@ -399,6 +380,8 @@ impl Connection {
         if stage == Stage::Header && peer.hung_up {
             // The rest of the header will not arrive.
             self.fail();
+        } else if stage == Stage::Resetting(side) {
+            self.flow_from(side).end();
         }
     }
 
@@ -433,7 +416,11 @@ impl Connection {
                 Inspection::Wanted | Inspection::UnderWay => {}
                 Inspection::Quiet => self.fail(),
             },
+            Stage::Resetting(_) if self.inspection != Inspection::UnderWay => {
+                self.inspection = Inspection::Wanted;
+            }
             Stage::New
+            | Stage::Resetting(_)
             | Stage::Abandoning(_)
             | Stage::Stranded
             | Stage::Asking
@@ -495,6 +482,9 @@ impl Connection {
         }
         if self.stage == Stage::Pausing {
             return self.active_at_ms;
+        }
+        if matches!(self.stage, Stage::Resetting(_)) {
+            return self.next_queue_check_at_ms();
         }
         let idle_until = self.active_at_ms + limits.idle_ms;
         let half_closed = self.up.phase == Phase::Ended || self.down.phase == Phase::Ended;

@@ -18,7 +18,7 @@ use tokio_util::codec::Decoder;
 pub use self::{messages::http_messages, routes::request_routes};
 use crate::{
     connection::{
-        ConnectFailure, Connection, Event, Finding, Side,
+        ConnectFailure, Connection, Event, Finding, SendQueue, Side,
         world::{Proxy, Step, confuse, live},
     },
     control::wire::{Call, Hello, Request, ServerFrame, codec},
@@ -91,7 +91,7 @@ fn event(&[kind, flags, high, low]: &[u8; 4]) -> (Event, u64) {
     let (side, flag) = (side(flags), flags & 2 != 0);
     let amount = u16::from_be_bytes([high, low]);
     let bytes = u32::from(amount) * 9;
-    let event = match kind % 18 {
+    let event = match kind % 20 {
         0 => Event::HeaderReceived { drained: flag },
         1 => Event::HeaderRefused,
         2 => Event::Greeting {
@@ -123,6 +123,12 @@ fn event(&[kind, flags, high, low]: &[u8; 4]) -> (Event, u64) {
         14 => Event::ReceiveBlocked(side),
         15 => Event::Sent { to: side, bytes },
         17 => Event::Bypassing,
+        18 => Event::ReceiveFailed(side),
+        19 => Event::QueueInspected(match amount % 3 {
+            0 => SendQueue::Empty,
+            1 => SendQueue::Moving,
+            _ => SendQueue::Stalled,
+        }),
         _ => Event::SendBlocked(side),
     };
     // Half of the events come at once, the others up to a minute later; one of

@@ -43,7 +43,8 @@
 //!
 //! Invariants:
 //!
-//! * All bytes arrive unchanged, or the connection is reset: an abnormal end is never a FIN.
+//! * All bytes arrive unchanged, or the connection is reset: an abnormal end is never a FIN. A reset
+//!   follows the bytes that were received before it (`delayed_reset`).
 //! * Before an endpoint is connected, only a PROXY header is consumed from the client. So a
 //!   failed connect can be retried at another endpoint without the client noticing.
 //! * After a table is acknowledged, new connections go only to endpoints that this table
@@ -72,6 +73,8 @@ mod clock;
 mod connection;
 #[cfg(target_os = "linux")]
 pub mod control;
+#[cfg(target_os = "linux")]
+mod delayed_reset;
 #[cfg(target_os = "linux")]
 mod end;
 #[cfg(target_os = "linux")]
@@ -135,7 +138,7 @@ mod timeouts;
 mod udp;
 
 #[cfg(target_os = "linux")]
-pub use self::{connection::Finding, tcp_info::TcpInfoReader};
+pub use self::{connection::Finding, delayed_reset::DelayedReset, tcp_info::TcpInfoReader};
 #[cfg(target_os = "linux")]
 pub use event::Event;
 #[cfg(target_os = "linux")]

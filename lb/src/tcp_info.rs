@@ -25,7 +25,7 @@ use std::{
 use rustix::net::{getpeername, getsockname};
 use swarmlet_netlink::{ACK, Netlink, attribute, number};
 
-use crate::connection::Finding;
+use crate::connection::{Finding, SendQueue};
 
 /// Minimum number of consecutive unanswered packets for a dead peer: one may be in
 /// transit, and one may be lost.
@@ -58,9 +58,18 @@ struct TcpInfo {
     /// Retransmissions or window probes since the last acknowledgement.
     unanswered: u8,
     last_ack_ms: u32,
+    /// Window probes do not count.
+    last_data_sent_ms: u32,
 }
 
 impl TcpInfoReader {
+    /// Opens its socket at once, because later there may be no descriptor left. If that fails, the first query tries again.
+    pub(crate) fn opened() -> Self {
+        Self {
+            netlink: Netlink::socket_diagnosis().ok(),
+        }
+    }
+
     /// The worst finding among a connection's sockets. A peer may leave data
     /// unacknowledged for `limit_ms`. If the kernel does not answer, the result is
     /// [`Finding::Quiet`], and the kernel's retransmission limit decides.
@@ -77,6 +86,13 @@ impl TcpInfoReader {
             }
         }
         worst
+    }
+
+    /// Whether a socket's peer has taken all bytes. It may take none for `limit_ms`. A socket that the kernel does not
+    /// report has lost its connection.
+    pub(crate) fn send_queue(&mut self, socket: impl AsFd, limit_ms: u64) -> SendQueue {
+        self.ask(socket)
+            .map_or(SendQueue::Stalled, |info| info.send_queue(limit_ms))
     }
 
     fn ask(&mut self, socket: impl AsFd) -> io::Result<TcpInfo> {
@@ -102,7 +118,16 @@ impl TcpInfo {
             outstanding: number(answer, WRITE_QUEUE_AT)?,
             unanswered: (*info.get(2)?).max(*info.get(3)?),
             last_ack_ms: number(info, 56)?,
+            last_data_sent_ms: number(info, 44)?,
         })
+    }
+
+    fn send_queue(self, limit_ms: u64) -> SendQueue {
+        match self.judge(limit_ms) {
+            Finding::Quiet => SendQueue::Empty,
+            Finding::Slow if u64::from(self.last_data_sent_ms) < limit_ms => SendQueue::Moving,
+            Finding::Slow | Finding::Dead => SendQueue::Stalled,
+        }
     }
 
     fn judge(self, limit_ms: u64) -> Finding {
@@ -191,6 +216,8 @@ mod tests {
             reader.inspect([&near, &far].into_iter(), LIMIT_MS),
             Finding::Slow
         );
+        assert_eq!(reader.send_queue(&near, LIMIT_MS), SendQueue::Moving);
+        assert_eq!(reader.send_queue(&near, 0), SendQueue::Stalled);
         far.read_exact(&mut vec![0; total]).unwrap();
         // The last acknowledgement may be delayed.
         let acknowledged = (0..200).any(|_| {
@@ -198,6 +225,7 @@ mod tests {
             reader.inspect([&near].into_iter(), LIMIT_MS) == Finding::Quiet
         });
         assert!(acknowledged);
+        assert_eq!(reader.send_queue(&near, 0), SendQueue::Empty);
     }
 
     #[test]
@@ -220,6 +248,7 @@ mod tests {
                 outstanding,
                 unanswered,
                 last_ack_ms,
+                last_data_sent_ms: 0,
             };
             assert_eq!(info.judge(LIMIT_MS), expected, "{info:?}");
         };

@@ -34,7 +34,7 @@ pub struct Timeouts {
     pub inspect: Duration,
     /// How long a peer may leave sent data or window probes without any answer. The defaults of
     /// this limit and of the interval above detect a vanished peer within a minute, even while
-    /// the other peer keeps sending.
+    /// the other peer keeps sending. A reset also waits this long for a peer that takes none of the bytes before it.
     pub unacknowledged: Duration,
     /// How long a UDP flow may be silent.
     pub flow_idle: Duration,

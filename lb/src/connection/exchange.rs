@@ -44,6 +44,15 @@ pub enum Finding {
     Dead,
 }
 
+/// The bytes that a socket's peer has not acknowledged.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum SendQueue {
+    Empty,
+    Moving,
+    /// The peer has taken none for [`Limits::unacknowledged_ms`], or is gone.
+    Stalled,
+}
+
 /// What a client does next whose connects have all failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Step {
@@ -81,7 +90,7 @@ pub(crate) enum Event {
     Writable(Side),
     /// A side has ended; its end follows the bytes that can still be received.
     HungUp(Side),
-    /// A side has failed (RST). Bytes that it sent before can still be received.
+    /// A side has failed (RST), or a send to it. Bytes that it sent before can still be received.
     Failing(Side),
     /// Bytes were received. `drained`: no more bytes were available after them.
     Received {
@@ -97,12 +106,16 @@ pub(crate) enum Event {
     Sent { to: Side, bytes: u32 },
     /// The side accepts no more bytes for now.
     SendBlocked(Side),
-    /// Receiving from a side or sending to it failed.
+    /// A side's error was received, after all its bytes.
+    ReceiveFailed(Side),
+    /// The connection must be reset at once because of this side.
     Failed(Side),
     /// The deadline of the last [`Operation::ArmTimer`] has passed.
     Timer,
     /// Result of [`Operation::Inspect`].
     Inspected(Finding),
+    /// Result of [`Operation::InspectQueue`].
+    QueueInspected(SendQueue),
 }
 
 /// What the engine must do. Operations marked with `*` complete by an event.
@@ -136,6 +149,8 @@ pub(crate) enum Operation {
     ArmTimer { at_ms: u64 },
     /// Check whether the peers still acknowledge data. *
     Inspect,
+    /// Check whether a side has taken all bytes that were sent to it. *
+    InspectQueue(Side),
     /// Close both sockets in order; unsent bytes are still delivered. This is the last
     /// operation.
     Close,

@@ -313,12 +313,12 @@ fn who_takes_little_is_given_less() {
 
 #[test]
 fn a_reset_comes_after_the_bytes_before_it_and_never_as_an_end() {
-    for event in [Event::Failed(Endpoint), Event::Ended(Endpoint)] {
+    for event in [Event::ReceiveFailed(Endpoint), Event::Ended(Endpoint)] {
         let mut subject = Subject::relaying();
         subject.tell(Event::HungUp(Endpoint));
         subject.tell(Event::Failing(Endpoint));
         let (from, limit) = (Endpoint, 65_536);
-        subject.expect(&[Receive { from, limit }]);
+        subject.expect(&[Receive { from, limit }, ArmTimer { at_ms: 1_010 }]);
         subject.tell(Event::Received {
             from,
             bytes: 9,
@@ -331,16 +331,36 @@ fn a_reset_comes_after_the_bytes_before_it_and_never_as_an_end() {
         });
         subject.expect(&[Receive { from, limit }]);
         subject.tell(event);
+        subject.expect(&[Operation::InspectQueue(Client)]);
+        subject.tell(Event::QueueInspected(SendQueue::Moving));
+        subject.expect(&[]);
+        subject.fire_at(1_010);
+        subject.expect(&[Operation::InspectQueue(Client)]);
+        subject.tell(Event::QueueInspected(SendQueue::Empty));
         subject.expect(&[Reset]);
     }
 }
 
 #[test]
-fn a_reset_does_not_wait_for_a_blocked_side() {
-    let mut subject = Subject::relaying();
-    subject.tell(Event::SendBlocked(Client));
-    subject.tell(Event::Failing(Endpoint));
-    subject.expect(&[Reset]);
+fn a_reset_waits_for_a_blocked_side_until_that_stalls_or_a_fence_is_raised() {
+    for end in [
+        Event::QueueInspected(SendQueue::Stalled),
+        Event::Failed(Endpoint),
+        Event::Failing(Client),
+    ] {
+        let mut subject = Subject::relaying();
+        subject.tell(Event::SendBlocked(Client));
+        subject.tell(Event::Failing(Endpoint));
+        subject.expect(&[ArmTimer { at_ms: 1_010 }]);
+        subject.fire_at(1_400);
+        subject.expect(&[Operation::InspectQueue(Client)]);
+        subject.tell(Event::QueueInspected(SendQueue::Moving));
+        subject.expect(&[ArmTimer { at_ms: 1_500 }]);
+        subject.fire_at(1_500);
+        subject.expect(&[Operation::InspectQueue(Client)]);
+        subject.tell(end);
+        subject.expect(&[Reset]);
+    }
 }
 
 #[test]
@@ -352,6 +372,8 @@ fn a_reset_after_an_end_is_seen() {
     subject.tell(Event::Ended(Client));
     subject.expect(&[ShutDown(Endpoint)]);
     subject.tell(Event::Failing(Client));
+    subject.expect(&[Operation::InspectQueue(Endpoint)]);
+    subject.tell(Event::QueueInspected(SendQueue::Empty));
     subject.expect(&[Reset]);
 }
 

@@ -5,9 +5,10 @@
 use super::{
     ConnectFailure, Connection, Event, Finding, Limits, Moved,
     Operation::{
-        self, Abandon, ArmTimer, Close, Inspect, Receive, ReceiveHeader, Reset, Send, SendLast,
-        Settle, ShutDown,
+        self, Abandon, ArmTimer, Close, Inspect, InspectQueue, Receive, ReceiveHeader, Reset, Send,
+        SendLast, Settle, ShutDown,
     },
+    SendQueue,
     Side::{self, Client, Endpoint},
 };
 
@@ -35,6 +36,8 @@ struct Socket {
     /// Number of bytes that the peer received.
     got: u64,
     saw_end: bool,
+    /// Bytes were sent since the peer last read. A reset would discard them.
+    has_queue: bool,
 }
 
 /// Actions of the peers and the number of bytes that the kernel moves at a time.
@@ -202,6 +205,7 @@ impl World {
             }
             Step::Read(side, bytes) if self.exists(side) => {
                 self.socket(side).window += bytes;
+                self.socket(side).has_queue = false;
                 self.tell(Event::Writable(side));
             }
             Step::Connect(success) if self.machine.is_connecting() => {
@@ -279,14 +283,45 @@ impl World {
             }
             Settle | ArmTimer { .. } => {}
             Inspect => self.tell(Event::Inspected(Finding::Quiet)),
+            InspectQueue(side) => {
+                let queue = if self.socket(side).has_queue {
+                    SendQueue::Moving
+                } else {
+                    SendQueue::Empty
+                };
+                self.tell(Event::QueueInspected(queue));
+            }
             Close => {
                 assert!(self.client.ended && self.endpoint.ended);
                 assert_eq!(self.client.inbound + self.endpoint.inbound, 0);
                 assert_eq!(self.held_for_client + self.held_for_endpoint, 0);
                 self.over = Some(operation);
             }
-            Reset => self.over = Some(operation),
+            Reset => {
+                self.check_delivery();
+                self.over = Some(operation);
+            }
         }
+    }
+
+    /// The reset of one side reaches the other side after all its bytes.
+    fn check_delivery(&mut self) {
+        if !self.is_connected || self.client.is_reset == self.endpoint.is_reset {
+            return;
+        }
+        let failed = if self.client.is_reset {
+            Client
+        } else {
+            Endpoint
+        };
+        assert_eq!(
+            self.socket(failed).inbound + *self.held_for(failed.other()),
+            0
+        );
+        assert!(
+            !self.socket(failed.other()).has_queue,
+            "the reset discards bytes"
+        );
     }
 
     fn receive_header(&mut self) {
@@ -323,7 +358,7 @@ impl World {
                 drained: bytes < limit,
             }
         } else if socket.is_reset {
-            Event::Failed(from)
+            Event::ReceiveFailed(from)
         } else if socket.ended {
             Event::Ended(from)
         } else {
@@ -339,12 +374,13 @@ impl World {
         let socket = self.socket(to);
         assert!(!socket.saw_end, "bytes after the end");
         if socket.is_reset {
-            self.tell(Event::Failed(to));
+            self.tell(Event::Failing(to));
             return;
         }
         let sent = (ahead + held).min(socket.window);
         let own = sent.min(ahead);
         socket.window -= sent;
+        socket.has_queue |= sent > 0;
         socket.got += sent - own;
         *self.held_for(to) -= sent - own;
         if to == Endpoint {
@@ -379,6 +415,8 @@ impl World {
                 self.take(&Step::End(side));
             }
         }
+        // Only a timer notices that a queue has become empty.
+        self.take(&Step::Wait(1_000));
         self.check();
         let was_reset = self.client.is_reset || self.endpoint.is_reset;
         match self.over {

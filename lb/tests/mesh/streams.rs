@@ -203,7 +203,8 @@ async fn a_reset_after_a_fin_is_passed_on() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_reset_behind_a_full_pipe_is_passed_on() {
-    let mut bridge = Bridge::new().await;
+    let mut bridge =
+        Bridge::with(|config| config.timeouts.unacknowledged = Duration::from_secs(1)).await;
     for client_sends in [true, false] {
         let (client, server) = bridge.connect().await;
         let (sender, mut receiver) = if client_sends {

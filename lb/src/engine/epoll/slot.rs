@@ -8,6 +8,7 @@ use std::{io, ops::ControlFlow, sync::Arc};
 
 use rustix::{
     event::epoll::EventFlags,
+    io::Errno,
     net::{SendFlags, Shutdown},
 };
 
@@ -232,6 +233,7 @@ impl Slot {
                 Operation::Settle => self.settle(tools),
                 Operation::ArmTimer { at_ms } => tools.wheel.arm(key.index, at_ms),
                 Operation::Inspect => self.inspect(tools),
+                Operation::InspectQueue(side) => self.inspect_queue(side, tools),
                 Operation::Close => {
                     self.close();
                     return ControlFlow::Break(());
@@ -266,7 +268,7 @@ impl Slot {
             return;
         };
         if let Err(error) = shutdown(socket, Shutdown::Write) {
-            self.fail(side, error, tools);
+            self.fail_to_send(side, error, tools);
         }
     }
 
@@ -281,8 +283,23 @@ impl Slot {
         }
     }
 
+    /// Resets the connection at once.
     fn fail(&mut self, side: Side, error: impl Into<io::Error>, tools: &Tools) {
-        let error = error.into();
+        self.note_error(side, &error.into());
+        self.tell(Event::Failed(side), tools);
+    }
+
+    fn fail_to_send(&mut self, to: Side, error: Errno, tools: &Tools) {
+        self.note_error(to, &error.into());
+        self.tell(Event::Failing(to), tools);
+    }
+
+    fn fail_to_receive(&mut self, from: Side, error: Errno, tools: &Tools) {
+        self.note_error(from, &error.into());
+        self.tell(Event::ReceiveFailed(from), tools);
+    }
+
+    fn note_error(&self, side: Side, error: &io::Error) {
         if let Some(lease) = &self.lease {
             let endpoint = lease.endpoint();
             tracing::debug!(
@@ -303,7 +320,6 @@ impl Slot {
                 lease.note_endpoint_end();
             }
         }
-        self.tell(Event::Failed(side), tools);
     }
 
     pub(super) fn is_fenced(&self) -> bool {

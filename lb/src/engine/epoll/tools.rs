@@ -78,7 +78,7 @@ impl Tools {
             now_ms: 0,
             wheel: Wheel::new(),
             buffers: Buffers::new(Arc::clone(&context.shared.budget)),
-            tcp_info: TcpInfoReader::default(),
+            tcp_info: TcpInfoReader::opened(),
             runnable: VecDeque::new(),
             uncounted: Vec::new(),
             uncounted_since_ms: 0,

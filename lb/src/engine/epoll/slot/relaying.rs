@@ -7,7 +7,7 @@ use rustix::{
 
 use super::{Slot, Tools};
 use crate::{
-    connection::{Event, MAX_RECEIVE, MIN_RECEIVE, Side},
+    connection::{Event, MAX_RECEIVE, MIN_RECEIVE, SendQueue, Side},
     syscall::{recv, send},
 };
 
@@ -78,7 +78,7 @@ impl Slot {
                 Some(self.tell_received(from, received, false, tools))
             }
             Err(error) => {
-                self.fail(from, error, tools);
+                self.fail_to_receive(from, error, tools);
                 Some(0)
             }
         }
@@ -112,7 +112,7 @@ impl Slot {
                 return 0;
             }
             Err(error) => {
-                self.fail(from, error, tools);
+                self.fail_to_receive(from, error, tools);
                 return 0;
             }
         };
@@ -178,7 +178,7 @@ impl Slot {
         let sent = match retry_on_intr(|| send(sink, bytes, flags)) {
             Ok(sent) => sent,
             Err(Errno::AGAIN) => 0,
-            Err(error) => return self.fail(to, error, tools),
+            Err(error) => return self.fail_to_send(to, error, tools),
         };
         if sent < len {
             let remainder = tools.buffers.keep(sent, len);
@@ -202,7 +202,7 @@ impl Slot {
         let len = remainder.len();
         let sent = match remainder.send_to(sink, flags) {
             Ok(sent) => sent,
-            Err(error) => return self.fail(to, error, tools),
+            Err(error) => return self.fail_to_send(to, error, tools),
         };
         if sent < len {
             *self.remainder(to) = Some(remainder);
@@ -241,6 +241,14 @@ impl Slot {
         {
             self.fail(Side::Endpoint, error, tools);
         }
+    }
+
+    pub(super) fn inspect_queue(&mut self, side: Side, tools: &mut Tools) {
+        let limit_ms = tools.limits.unacknowledged_ms;
+        let queue = self.socket(side).map_or(SendQueue::Stalled, |socket| {
+            tools.tcp_info.send_queue(socket, limit_ms)
+        });
+        self.tell(Event::QueueInspected(queue), tools);
     }
 
     pub(super) fn inspect(&mut self, tools: &mut Tools) {
