@@ -16,11 +16,13 @@ use std::ops::Range;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
+use swarmlet_lb::DelayedReset;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 
 use self::turn::{Quota, Turns, in_turns};
 use crate::buffer::{Buffer, Size};
+use crate::link::PATIENCE;
 
 pub(crate) use framed::Framed;
 pub(crate) use plain::forward;
@@ -43,7 +45,7 @@ pub(crate) enum Ended {
 ///
 /// # Errors
 ///
-/// The link has failed. The socket must then be reset.
+/// The link has failed. The socket must then be reset, after [`until_delivered`].
 pub(crate) fn carry<'a, L>(
     socket: &'a mut TcpStream,
     link: &'a mut L,
@@ -59,7 +61,14 @@ where
         out: Out::default(),
         back: Back::default(),
         is_reset: false,
+        link_failure: None,
     })
+}
+
+/// Waits until a socket that is about to be reset has delivered its bytes, or its peer has stopped reading. Boxed, so that
+/// an idle connection has no memory for it.
+pub(crate) fn until_delivered(socket: &TcpStream) -> Pin<Box<impl Future<Output = ()>>> {
+    Box::pin(DelayedReset::new(PATIENCE).wait(socket))
 }
 
 struct Carrier<'a, L, M> {
@@ -70,6 +79,8 @@ struct Carrier<'a, L, M> {
     back: Back,
     /// Nothing more is read from the socket or written to it.
     is_reset: bool,
+    /// A write to the link has failed. The frames that have arrived before are still delivered.
+    link_failure: Option<Box<(io::ErrorKind, DelayedReset)>>,
 }
 
 /// From the socket to the link.
@@ -115,8 +126,14 @@ where
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<Ended>> {
         loop {
             let was_reset = self.is_reset;
-            let out = self.poll_out(cx)?;
+            let out = self.poll_out_until_failure(cx);
             let back = self.poll_back(cx)?;
+            if let Some((kind, reset)) = self.link_failure.as_deref_mut() {
+                if back.is_pending() {
+                    ready!(reset.poll(cx, self.socket, Poll::Pending));
+                }
+                return Poll::Ready(Err((*kind).into()));
+            }
             if out.is_ready() && back.is_ready() {
                 let ended = if self.is_reset {
                     Ended::Reset
@@ -138,6 +155,15 @@ where
     L: AsyncRead + AsyncWrite + Unpin,
     M: FnMut(usize, usize),
 {
+    fn poll_out_until_failure(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        if self.link_failure.is_none()
+            && let Err(error) = ready!(self.poll_out(cx))
+        {
+            self.link_failure = Some(Box::new((error.kind(), DelayedReset::new(PATIENCE))));
+        }
+        Poll::Ready(())
+    }
+
     fn poll_out(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         loop {
             if let Some((buffer, pending)) = &mut self.out.frame {

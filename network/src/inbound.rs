@@ -20,7 +20,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::buffer::{Buffer, Size};
-use crate::carry::{Ended, carry};
+use crate::carry::{Ended, carry, until_delivered};
 use crate::datagrams::Datagrams;
 use crate::index::Index;
 use crate::judge::{self, Denied};
@@ -146,14 +146,29 @@ impl Inbound {
             let Some((mut socket, fence)) = next.await? else {
                 return Ok(());
             };
+            let mut fenced = OptionFuture::from(fence);
             let ended = tokio::select! {
                 biased;
-                // The other relay takes a closed link for a reset.
-                Some(()) = OptionFuture::from(fence) => Err(io::ErrorKind::ConnectionAborted.into()),
+                Some(()) = &mut fenced => {
+                    socket::reset(socket);
+                    // The other relay takes a closed link for a reset.
+                    return Err(WireError::from(io::Error::from(io::ErrorKind::ConnectionAborted)).into());
+                }
                 ended = carry(&mut socket, &mut *stream, |_, _| {}) => ended,
             };
             if !matches!(ended, Ok(Ended::Closed)) {
-                socket::reset(socket);
+                // The link must be free for the next request meanwhile.
+                tokio::spawn(async move {
+                    tokio::select! {
+                        biased;
+                        Some(()) = fenced => {}
+                        () = until_delivered(&socket) => {}
+                    }
+                    socket::reset(socket);
+                });
+            }
+            if ended.is_err() {
+                until_delivered(stream.socket()).await;
             }
             ended.map_err(WireError::from)?;
         }

@@ -92,7 +92,7 @@
 //!   repeated with another task.
 //! - The address of a service with a primary leads to no other task. Both relays must take the task for the primary, and
 //!   either one resets the connection once it is not (`inbound/primary.rs`, `lb/src/port/fence.rs`).
-//! - An end is passed on as an end, and a reset as a reset.
+//! - An end is passed on as an end, and a reset as a reset. Both follow the bytes before them.
 //!
 //! # Failures
 //!

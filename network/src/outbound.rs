@@ -17,7 +17,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_util::task::TaskTracker;
 
-use crate::carry::{Ended, carry, forward};
+use crate::carry::{Ended, carry, forward, until_delivered};
 use crate::index::{Holder, Index};
 use crate::judge::{self, End, Target};
 use crate::link::{Link, LinkError, Links};
@@ -402,7 +402,16 @@ impl Path {
                 let forwarded = forward(client, server, moved).await;
                 Ok(forwarded.map_or(Ended::Reset, |()| Ended::Closed))
             }
-            Self::Remote(link) => carry(client, &mut *link.stream, moved).await,
+            Self::Remote(link) => {
+                let ended = carry(client, &mut *link.stream, moved).await;
+                if !matches!(ended, Ok(Ended::Closed)) {
+                    until_delivered(client).await;
+                }
+                if ended.is_err() {
+                    until_delivered(link.stream.socket()).await;
+                }
+                ended
+            }
         }
     }
 

@@ -5,18 +5,20 @@ use std::ops::Range;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
+use swarmlet_lb::DelayedReset;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 
 use super::turn::{Quota, Turns, in_turns};
 use crate::buffer::{Buffer, Size};
+use crate::link::PATIENCE;
 
 /// Carries a connection until both directions have ended. `moved` is told how many bytes went
 /// from the first socket to the second, and back.
 ///
 /// # Errors
 ///
-/// One side has reset the connection: both sockets must be reset.
+/// One side has reset the connection, and the other side has its bytes. Both sockets must be reset.
 pub(crate) fn forward<'a>(
     client: &'a mut TcpStream,
     server: &'a mut TcpStream,
@@ -28,6 +30,7 @@ pub(crate) fn forward<'a>(
         moved,
         out: Direction::default(),
         back: Direction::default(),
+        reset: None,
     })
 }
 
@@ -37,6 +40,14 @@ struct Forwarder<'a, M> {
     moved: M,
     out: Direction,
     back: Direction,
+    /// Present once a side has failed.
+    reset: Option<Box<DelayedReset>>,
+}
+
+/// The end of a direction whose socket has failed.
+enum Failed {
+    Sender,
+    Receiver,
 }
 
 impl<M: FnMut(usize, usize)> Turns for Forwarder<'_, M> {
@@ -48,12 +59,30 @@ impl<M: FnMut(usize, usize)> Turns for Forwarder<'_, M> {
 
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let (client, server, moved) = (&mut *self.client, &mut *self.server, &mut self.moved);
-        let sent = self.out.poll(cx, client, server, |len| moved(len, 0))?;
-        let received = self.back.poll(cx, server, client, |len| moved(0, len))?;
-        if sent.is_ready() && received.is_ready() {
-            return Poll::Ready(Ok(()));
+        loop {
+            let (out, back) = (&mut self.out, &mut self.back);
+            if let Some(reset) = &mut self.reset {
+                let (written, receiver) = if out.has_sender_failed {
+                    (out.poll(cx, client, server, |len| moved(len, 0)), &*server)
+                } else {
+                    (back.poll(cx, server, client, |len| moved(0, len)), &*client)
+                };
+                ready!(reset.poll(cx, receiver, written.map(drop)));
+                return Poll::Ready(Err(io::ErrorKind::ConnectionReset.into()));
+            }
+            // After an error, the other direction must not read: it would take the reset for an end.
+            let failed = match out.poll(cx, client, server, |len| moved(len, 0)) {
+                Poll::Ready(Err(Failed::Sender)) => out,
+                Poll::Ready(Err(Failed::Receiver)) => back,
+                sent => match ready!(back.poll(cx, server, client, |len| moved(0, len))) {
+                    Err(Failed::Sender) => back,
+                    Err(Failed::Receiver) => out,
+                    Ok(()) => return sent.map(|_| Ok(())),
+                },
+            };
+            failed.has_sender_failed = true;
+            self.reset = Some(Box::new(DelayedReset::new(PATIENCE)));
         }
-        Poll::Pending
     }
 }
 
@@ -65,6 +94,8 @@ struct Direction {
     quota: Quota,
     must_shut_down: bool,
     has_ended: bool,
+    /// Its end is no orderly one.
+    has_sender_failed: bool,
 }
 
 impl Direction {
@@ -74,15 +105,14 @@ impl Direction {
         from: &mut TcpStream,
         to: &mut TcpStream,
         mut moved: impl FnMut(usize),
-    ) -> Poll<io::Result<()>> {
+    ) -> Poll<Result<(), Failed>> {
         loop {
             if let Some((buffer, left)) = &mut self.pending {
                 while left.start < left.end {
                     let bytes = &buffer[left.clone()];
-                    let written = ready!(Pin::new(&mut *to).poll_write(cx, bytes))?;
-                    if written == 0 {
-                        return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
-                    }
+                    let Ok(written @ 1..) = ready!(Pin::new(&mut *to).poll_write(cx, bytes)) else {
+                        return Poll::Ready(Err(Failed::Receiver));
+                    };
                     left.start += written;
                     moved(written);
                 }
@@ -97,14 +127,18 @@ impl Direction {
                 return Poll::Ready(Ok(()));
             }
             ready!(self.quota.poll());
-            ready!(from.poll_read_ready(cx))?;
+            // An error is reported by the read.
+            let _ = ready!(from.poll_read_ready(cx));
             let mut buffer = Buffer::take(self.size);
             let mut free = ReadBuf::new(&mut buffer);
-            ready!(Pin::new(&mut *from).poll_read(cx, &mut free))?;
+            if ready!(Pin::new(&mut *from).poll_read(cx, &mut free)).is_err() {
+                self.has_ended = true;
+                return Poll::Ready(Err(Failed::Sender));
+            }
             let len = free.filled().len();
             if len == 0 {
                 self.has_ended = true;
-                self.must_shut_down = true;
+                self.must_shut_down = !self.has_sender_failed;
             } else {
                 self.size = Size::after(len);
                 self.quota.note(len);

@@ -26,6 +26,7 @@ fn relay(mut socket: TcpStream, mut link: Link) -> Half {
     tokio::spawn(async move {
         let ended = carry(&mut socket, &mut link, |_, _| {}).await;
         if !matches!(ended, Ok(Ended::Closed)) {
+            until_delivered(&socket).await;
             reset(&socket);
         }
         (link, ended)
@@ -244,4 +245,51 @@ async fn the_last_words_of_a_server_arrive_before_its_reset_although_a_write_fin
         (&answer[..], end.unwrap_err().kind()),
         (&b"too large"[..], io::ErrorKind::ConnectionReset)
     );
+}
+
+/// The sender leaves after its last byte. The receiver reads slowly, and may answer each read.
+async fn check_delivery(
+    mut sender: TcpStream,
+    mut receiver: TcpStream,
+    is_reset: bool,
+    answer: &[u8],
+) {
+    const LEN: usize = 200_000;
+    sender.write_all(&vec![7; LEN]).await.unwrap();
+    until_delivered(&sender).await;
+    if is_reset {
+        reset(&sender);
+    }
+    drop(sender);
+    let (mut buffer, mut total) = ([0; 16 * 1024], 0);
+    while let Ok(len @ 1..) = timeout(PATIENCE, receiver.read(&mut buffer)).await.unwrap() {
+        total += len;
+        // Fails once the reset has arrived.
+        let _ = receiver.write_all(answer).await;
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+    assert_eq!(total, LEN, "reset: {is_reset}, answer: {answer:?}");
+}
+
+#[tokio::test]
+async fn a_slow_receiver_gets_all_bytes_before_a_reset() {
+    for (is_reset, answer) in [(true, &b""[..]), (true, b"ack"), (false, b"ack")] {
+        let (near, far) = duplex(100_000);
+        let (client, server, from, _to) = connect(near, far).await;
+        // A relay closes a link that has failed.
+        tokio::spawn(async move { from.await.ok().filter(|(_, ended)| ended.is_ok()) });
+        check_delivery(client, server, is_reset, answer).await;
+
+        let ((client, mut from_client), (mut to_server, server)) =
+            (tcp_pair().await, tcp_pair().await);
+        tokio::spawn(async move {
+            if forward(&mut from_client, &mut to_server, |_, _| {})
+                .await
+                .is_err()
+            {
+                reset(&to_server);
+            }
+        });
+        check_delivery(client, server, is_reset, answer).await;
+    }
 }
