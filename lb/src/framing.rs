@@ -18,19 +18,21 @@
 //! | message | effect |
 //! |---|---|
 //! | has `Transfer-Encoding: chunked` and a `Content-Length` | the chunks count |
-//! | is a 204 that announces a body | it has none |
+//! | is a 204 or 304 that announces a body | it has none |
 //! | has a `Connection` header that is not ASCII | it counts as `close` |
 //! | has an invalid `Content-Length`, two different ones, or one above 2^63 - 1 | refused, except for a chunked response |
 //! | has `Transfer-Encoding` in HTTP/1.0, or a coding other than `chunked` | refused |
-//! | has a folded header, or a space before a colon | refused |
+//! | has a folded header, or is a request with a space before a colon | refused |
 //! | has a line feed without a carriage return around a chunk or in its trailers | refused |
 
 mod decode;
 mod encode;
 mod fields;
+mod name;
 mod parse;
 #[cfg(test)]
 mod tests;
+mod usual;
 
 use bytes::Bytes;
 use hyper::{Method, StatusCode, Uri, Version};
@@ -38,7 +40,8 @@ use hyper::{Method, StatusCode, Uri, Version};
 pub(crate) use self::{
     decode::Decoder,
     encode::{Encoder, write_request, write_response},
-    fields::{Fields, Name},
+    fields::Fields,
+    name::Name,
     parse::{HeadParser, content_length},
 };
 

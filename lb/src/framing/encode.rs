@@ -2,7 +2,7 @@
 
 use hyper::{StatusCode, Version};
 
-use super::{BodyLength, FramingError, Name, Part, RequestHead, ResponseHead};
+use super::{BodyLength, Fields, FramingError, Name, Part, RequestHead, ResponseHead};
 
 /// What remains of a body whose head is written.
 #[derive(Debug)]
@@ -19,7 +19,7 @@ pub(crate) fn write_request(head: &RequestHead, output: &mut Vec<u8>) -> Encoder
     }
     output.extend_from_slice(b" HTTP/1.1\r\n");
     head.fields.write(output);
-    end_head(head.body, output)
+    end_head(head.body, &head.fields, output)
 }
 
 /// Writes a response for a client of this version. Clears `is_persistent` if only a close can end the body.
@@ -51,9 +51,9 @@ pub(crate) fn write_response(
     if body == BodyLength::Absent
         && let Some(length) = head.fields.get(Name::ContentLength)
     {
-        write_length(length, output);
+        write_length(length, &head.fields, output);
     }
-    end_head(body, output)
+    end_head(body, &head.fields, output)
 }
 
 impl Encoder {
@@ -108,11 +108,13 @@ impl Encoder {
     }
 }
 
-fn end_head(body: BodyLength, output: &mut Vec<u8>) -> Encoder {
+fn end_head(body: BodyLength, fields: &Fields, output: &mut Vec<u8>) -> Encoder {
     match body {
-        BodyLength::Exact(length) => {
-            write_length(itoa::Buffer::new().format(length).as_bytes(), output)
-        }
+        BodyLength::Exact(length) => write_length(
+            itoa::Buffer::new().format(length).as_bytes(),
+            fields,
+            output,
+        ),
         BodyLength::Chunked => output.extend_from_slice(b"Transfer-Encoding: chunked\r\n"),
         BodyLength::Absent | BodyLength::UntilClose => {}
     }
@@ -120,8 +122,9 @@ fn end_head(body: BodyLength, output: &mut Vec<u8>) -> Encoder {
     Encoder(body)
 }
 
-fn write_length(digits: &[u8], output: &mut Vec<u8>) {
-    output.extend_from_slice(b"Content-Length: ");
+fn write_length(digits: &[u8], fields: &Fields, output: &mut Vec<u8>) {
+    output.extend_from_slice(fields.spelling(Name::ContentLength));
+    output.extend_from_slice(b": ");
     output.extend_from_slice(digits);
     output.extend_from_slice(b"\r\n");
 }

@@ -3,7 +3,7 @@
 //! A hash map would cost more than all other work on a request. Here, each name is recognized once, and one bit then
 //! answers the usual question: whether the message has a certain header at all.
 
-use std::ops::Range;
+use std::{cell::RefCell, mem::take, ops::Range};
 
 use bytes::Bytes;
 use hyper::{
@@ -11,71 +11,21 @@ use hyper::{
     header::{HeaderName, HeaderValue},
 };
 
-use super::FramingError;
+use super::{
+    FramingError, Name,
+    name::{WORD_LEN, capitalize},
+};
 
-/// Room for the headers that the balancer adds.
-const ADDED_FIELDS: usize = 4;
-const ADDED_LEN: usize = 160;
-const WORD_LEN: usize = size_of::<u64>();
+/// A thread keeps the memory of this many heads, if it is no larger than this: at most 384 KiB.
+const MAX_RECYCLED: usize = 64;
+const MAX_RECYCLED_LEN: usize = 4096;
+const MAX_RECYCLED_LINES: usize = 64;
 
-macro_rules! names {
-    ($($name:ident $text:literal)+) => {
-        /// The headers that the balancer reads or writes.
-        #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-        pub(crate) enum Name {
-            $($name,)+
-            Other,
-        }
-
-        impl Name {
-            fn of(capitalized: &[u8]) -> Self {
-                $(if capitalized == $text.as_bytes() {
-                    return Self::$name;
-                })+
-                Self::Other
-            }
-
-            fn text(self) -> &'static str {
-                match self {
-                    $(Self::$name => $text,)+
-                    Self::Other => "Other",
-                }
-            }
-        }
-    };
+thread_local! {
+    static RECYCLED: RefCell<Vec<(Vec<u8>, Vec<Line>)>> = const { RefCell::new(Vec::new()) };
 }
 
-names! {
-    Accept "Accept"
-    Authorization "Authorization"
-    CacheControl "Cache-Control"
-    Connection "Connection"
-    ContentLength "Content-Length"
-    ContentType "Content-Type"
-    Cookie "Cookie"
-    Date "Date"
-    Expect "Expect"
-    Forwarded "Forwarded"
-    ForwardedFor "X-Forwarded-For"
-    ForwardedHost "X-Forwarded-Host"
-    ForwardedPrefix "X-Forwarded-Prefix"
-    ForwardedProto "X-Forwarded-Proto"
-    GrpcMessage "Grpc-Message"
-    GrpcStatus "Grpc-Status"
-    Host "Host"
-    KeepAlive "Keep-Alive"
-    Location "Location"
-    ProxyAuthorization "Proxy-Authorization"
-    ProxyConnection "Proxy-Connection"
-    SetCookie "Set-Cookie"
-    Te "Te"
-    Trailer "Trailer"
-    TransferEncoding "Transfer-Encoding"
-    Upgrade "Upgrade"
-    WwwAuthenticate "Www-Authenticate"
-}
-
-/// Fields in the order of their arrival. Names are capitalized, and no value has a line break.
+/// Fields in the order of their arrival. Names keep their spelling in HTTP/1.1, and no value has a line break.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Fields {
     /// Includes the lines that were removed.
@@ -83,11 +33,13 @@ pub(crate) struct Fields {
     lines: Vec<Line>,
     /// One bit for each [`Name`] among the lines.
     present: u32,
+    /// One bit for each [`Name`] that has several lines.
+    repeated: u32,
 }
 
 /// The positions of `NAME: VALUE\r\n`.
 #[derive(Debug, Clone, Copy)]
-struct Line {
+pub(super) struct Line {
     name: Name,
     start: usize,
     colon: usize,
@@ -97,7 +49,7 @@ struct Line {
 impl Fields {
     /// `headers` are slices of `head`. A line that already has the usual form is not copied again.
     pub(super) fn parsed(headers: &[httparse::Header<'_>], head: &[u8]) -> Self {
-        let mut fields = Self::with_capacity(headers.len(), head.len());
+        let mut fields = Self::recycled();
         let base = head.as_ptr().addr();
         fields.text.extend_from_slice(head);
         for httparse::Header { name, value } in headers {
@@ -111,29 +63,36 @@ impl Fields {
             } else {
                 fields.write_line(name, value)
             };
-            fields.lines.push(line);
+            fields.push(Line {
+                name: Name::of(name.as_bytes()),
+                ..line
+            });
         }
-        fields.with_names()
+        fields
     }
 
-    /// Leaves out names with a quotation mark: h2 accepts them, although no version of HTTP does.
+    /// Capitalizes the names, as older servers expect. Leaves out names with a quotation mark: h2 accepts them, although
+    /// no version of HTTP does.
     pub(crate) fn from_map(map: &HeaderMap) -> Self {
-        let mut fields = Self::with_capacity(map.len(), 64 * map.len());
+        let mut fields = Self::recycled();
         for (name, value) in map {
-            if !name.as_str().contains('"') {
-                let line = fields.write_line(name.as_str(), value.as_bytes());
-                fields.lines.push(line);
+            let text = name.as_str();
+            let name = Name::of(text.as_bytes());
+            if !matches!(name, Name::Other | Name::OtherX) || !text.bytes().any(|byte| byte == b'"')
+            {
+                let line = fields.write_line(text, value.as_bytes());
+                fields.push(Line { name, ..line });
             }
         }
-        fields.with_names()
+        fields.capitalized()
     }
 
     /// The values share one allocation.
-    pub(crate) fn into_map(self) -> Result<HeaderMap, FramingError> {
-        let text = Bytes::from(self.text);
+    pub(crate) fn to_map(&self) -> Result<HeaderMap, FramingError> {
+        let text = Bytes::copy_from_slice(&self.text);
         let mut map =
             HeaderMap::try_with_capacity(self.lines.len()).or(Err(FramingError::TooLarge))?;
-        for line in self.lines {
+        for line in &self.lines {
             let name = HeaderName::from_bytes(&text[line.start..line.colon]).ok();
             let value = HeaderValue::from_maybe_shared(text.slice(line.value())).ok();
             let (name, value) = name.zip(value).ok_or(FramingError::Invalid("header"))?;
@@ -147,6 +106,25 @@ impl Fields {
         self.present & name.bit() != 0
     }
 
+    #[inline(always)]
+    pub(crate) fn has_any<const N: usize>(&self, names: [Name; N]) -> bool {
+        self.present & bits(names) != 0
+    }
+
+    pub(crate) fn is_repeated(&self, name: Name) -> bool {
+        self.repeated & name.bit() != 0
+    }
+
+    /// Whether `Connection` says more than the usual `keep-alive`.
+    #[inline]
+    pub(crate) fn has_connection_options(&self) -> bool {
+        self.is_repeated(Name::Connection)
+            || self
+                .get(Name::Connection)
+                .is_some_and(|value| value != b"keep-alive")
+    }
+
+    #[inline]
     pub(crate) fn get(&self, name: Name) -> Option<&[u8]> {
         self.all(name).next()
     }
@@ -176,37 +154,50 @@ impl Fields {
     }
 
     /// Line breaks in the value become spaces, so that no caller can add a line by accident.
+    #[inline(always)]
     pub(crate) fn append(&mut self, name: Name, value: &[u8]) {
         let line = self.write_line(name.text(), value);
-        self.lines.push(Line { name, ..line });
-        self.present |= name.bit();
-        for byte in &mut self.text[line.value()] {
-            *byte = if matches!(*byte, b'\r' | b'\n') {
-                b' '
-            } else {
-                *byte
-            };
+        self.push(Line { name, ..line });
+        if value.iter().any(|byte| *byte <= b'\r') {
+            let text = self.text[line.value()].iter_mut();
+            text.filter(|byte| matches!(byte, b'\r' | b'\n'))
+                .for_each(|byte| *byte = b' ');
         }
     }
 
     /// Replaces all lines of a name.
+    #[inline(always)]
     pub(crate) fn set(&mut self, name: Name, value: &[u8]) {
         self.remove(name);
         self.append(name, value);
     }
 
+    #[inline]
     pub(crate) fn remove(&mut self, name: Name) {
-        if self.has(name) {
-            self.remove_if(|found, _| found == name);
+        self.remove_all([name]);
+    }
+
+    #[inline(always)]
+    pub(crate) fn remove_all<const N: usize>(&mut self, names: [Name; N]) {
+        if self.has_any(names) {
+            self.remove_bits(bits(names));
         }
+    }
+
+    fn remove_bits(&mut self, bits: u32) {
+        self.lines.retain(|line| line.name.bit() & bits == 0);
+        self.present &= !bits;
+        self.repeated &= !bits;
     }
 
     /// The test gets each name, also as text.
     pub(crate) fn remove_if(&mut self, is_removed: impl Fn(Name, &[u8]) -> bool) {
-        self.present = 0;
+        (self.present, self.repeated) = (0, 0);
         self.lines.retain(|line| {
             let stays = !is_removed(line.name, &self.text[line.start..line.colon]);
-            self.present |= if stays { line.name.bit() } else { 0 };
+            let bit = if stays { line.name.bit() } else { 0 };
+            self.repeated |= self.present & bit;
+            self.present |= bit;
             stays
         });
     }
@@ -226,16 +217,47 @@ impl Fields {
         output.extend_from_slice(&self.text[run]);
     }
 
-    fn with_capacity(count: usize, len: usize) -> Self {
+    /// No fields, in the memory of earlier ones if there is any.
+    #[inline]
+    pub(super) fn recycled() -> Self {
+        let (mut text, mut lines) = RECYCLED.with_borrow_mut(Vec::pop).unwrap_or_else(|| {
+            (
+                Vec::with_capacity(MAX_RECYCLED_LEN / 4),
+                Vec::with_capacity(MAX_RECYCLED_LINES / 4),
+            )
+        });
+        text.clear();
+        lines.clear();
         Self {
-            text: Vec::with_capacity(len + ADDED_LEN),
-            lines: Vec::with_capacity(count + ADDED_FIELDS),
+            text,
+            lines,
             present: 0,
+            repeated: 0,
         }
     }
 
-    /// Capitalizes and recognizes the names of all lines.
-    fn with_names(mut self) -> Self {
+    /// Sets the text that the pushed lines refer to.
+    pub(super) fn with_text(mut self, head: &[u8]) -> Self {
+        self.text.extend_from_slice(head);
+        self
+    }
+
+    /// The first name of this kind as it was sent, or else its usual spelling.
+    pub(super) fn spelling(&self, name: Name) -> &[u8] {
+        let line = self.lines.iter().find(|line| line.name == name);
+        line.map_or(name.text().as_bytes(), |line| {
+            &self.text[line.start..line.colon]
+        })
+    }
+
+    #[inline(always)]
+    pub(super) fn push(&mut self, line: Line) {
+        self.repeated |= self.present & line.name.bit();
+        self.present |= line.name.bit();
+        self.lines.push(line);
+    }
+
+    fn capitalized(mut self) -> Self {
         let len = self.text.len();
         self.text.extend_from_slice(&[0; WORD_LEN]);
         for line in &mut self.lines {
@@ -245,13 +267,12 @@ impl Fields {
             if name.starts_with(b"Sec-Websocket-") {
                 name["Sec-Web".len()] = b'S';
             }
-            line.name = Name::of(name);
-            self.present |= line.name.bit();
         }
         self.text.truncate(len);
         self
     }
 
+    #[inline(always)]
     fn write_line(&mut self, name: &str, value: &[u8]) -> Line {
         let line = Line::new(self.text.len(), name.len(), value.len());
         self.text.extend_from_slice(name.as_bytes());
@@ -272,14 +293,35 @@ impl<'a> FromIterator<(Name, &'a str)> for Fields {
     }
 }
 
-impl Name {
-    fn bit(self) -> u32 {
-        const { assert!((Self::Other as u32) < u32::BITS) };
-        1 << self as u32
+impl Drop for Fields {
+    fn drop(&mut self) {
+        if !(1..=MAX_RECYCLED_LEN).contains(&self.text.capacity())
+            || self.lines.capacity() > MAX_RECYCLED_LINES
+        {
+            return;
+        }
+        // Fails only while the thread ends.
+        let _ = RECYCLED.try_with(|recycled| {
+            let mut recycled = recycled.borrow_mut();
+            if recycled.len() < MAX_RECYCLED {
+                recycled.push((take(&mut self.text), take(&mut self.lines)));
+            }
+        });
     }
 }
 
 impl Line {
+    /// The line from `start` to `end`, which begins with this name.
+    #[inline(always)]
+    pub(super) fn named(name: &[u8], start: usize, end: usize) -> Self {
+        Self {
+            name: Name::of(name),
+            start,
+            colon: start + name.len(),
+            end,
+        }
+    }
+
     fn new(start: usize, name_len: usize, value_len: usize) -> Self {
         Self {
             name: Name::Other,
@@ -294,39 +336,7 @@ impl Line {
     }
 }
 
-/// Capitalizes the first `len` bytes, which are ASCII, a word at a time. The text must be a word longer.
-fn capitalize(text: &mut [u8], mut len: usize) {
-    let each = |byte: u8| u64::from_le_bytes([byte; WORD_LEN]);
-    // The top bit of each byte says whether the byte is in the range.
-    let within = |word: u64, first: u8, last: u8| {
-        (word + each(0x80 - first)) & !(word + each(0x7f - last)) & each(0x80)
-    };
-    let mut initial = 0x80;
-    for bytes in text.as_chunks_mut::<WORD_LEN>().0 {
-        let word = u64::from_le_bytes(*bytes);
-        let name = word & each(0x7f).unbounded_shr(8 * WORD_LEN.saturating_sub(len) as u32);
-        let (letters, hyphens) = (
-            within(name | each(0x20), b'a', b'z'),
-            within(name, b'-', b'-'),
-        );
-        let initials = letters & (hyphens << 8 | initial);
-        *bytes = ((word | letters >> 2) ^ initials >> 2).to_le_bytes();
-        if len <= WORD_LEN {
-            return;
-        }
-        (initial, len) = (hyphens >> 56, len - WORD_LEN);
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    proptest::proptest! {
-        #[test]
-        fn only_the_letters_of_the_name_change(name in "([!-~]|-){0,40}", rest: [u8; 8]) {
-            let mut text = [name.as_bytes(), &rest].concat();
-            super::capitalize(&mut text, name.len());
-            let words = name.split_inclusive('-').map(|word| word[..1].to_uppercase() + &word[1..].to_lowercase());
-            assert_eq!(text, [words.collect::<String>().as_bytes(), &rest].concat());
-        }
-    }
+#[inline(always)]
+fn bits<const N: usize>(names: [Name; N]) -> u32 {
+    names.iter().fold(0, |bits, name| bits | name.bit())
 }

@@ -9,7 +9,7 @@ use hyper::{Method, StatusCode, Uri, Version};
 use super::{
     BodyLength, Fields,
     FramingError::{self, Ambiguous, Invalid},
-    MAX_HEAD_LEN, MAX_REQUEST_FIELDS, MAX_RESPONSE_FIELDS, Name, RequestHead, ResponseHead,
+    MAX_HEAD_LEN, MAX_REQUEST_FIELDS, MAX_RESPONSE_FIELDS, Name, RequestHead, ResponseHead, usual,
 };
 
 /// Takes a head from the start of the input once it is complete.
@@ -17,6 +17,15 @@ use super::{
 pub(crate) struct HeadParser {
     /// The length of the input when it was last found incomplete.
     searched: usize,
+}
+
+/// A request's head before its parts are interpreted.
+struct RequestParts<'a> {
+    method: &'a [u8],
+    target: &'a [u8],
+    version: Version,
+    fields: Fields,
+    len: usize,
 }
 
 impl HeadParser {
@@ -27,27 +36,41 @@ impl HeadParser {
         if !self.may_be_complete(input) {
             return self.incomplete(input);
         }
-        let mut room = [MaybeUninit::uninit(); MAX_REQUEST_FIELDS];
-        let mut parsed = httparse::Request::new(&mut []);
-        let Status::Complete(len) = parsed.parse_with_uninit_headers(limited(input), &mut room)?
+        let input_head = limited(input);
+        let usual = usual::request_line(input_head).and_then(|(method, target, start)| {
+            let (fields, len) = usual::fields(input_head, start, MAX_REQUEST_FIELDS)?;
+            Some(RequestParts {
+                method,
+                target,
+                version: Version::HTTP_11,
+                fields,
+                len,
+            })
+        });
+        let parts = if usual.is_some() {
+            usual
+        } else {
+            any_request(input_head)?
+        };
+        let Some(RequestParts {
+            method,
+            target,
+            version,
+            fields,
+            len,
+        }) = parts
         else {
             return self.incomplete(input);
         };
-        let (fields, version) = (
-            Fields::parsed(parsed.headers, &input[..len]),
-            version(parsed.version),
-        );
-        let method = parsed.method.unwrap_or_default().as_bytes();
         let head = RequestHead {
             method: Method::from_bytes(method).or(Err(Invalid("method")))?,
-            uri: target(parsed.path.unwrap_or_default())?,
+            uri: uri(target)?,
             version,
             body: request_body(&fields, version)?,
             is_persistent: is_persistent(&fields, version),
             fields,
         };
-        input.advance(len);
-        self.searched = 0;
+        self.consume(input, len);
         Ok(Some(head))
     }
 
@@ -60,39 +83,41 @@ impl HeadParser {
         if !self.may_be_complete(input) {
             return self.incomplete(input);
         }
-        let mut room = [MaybeUninit::uninit(); MAX_RESPONSE_FIELDS];
-        let mut parsed = httparse::Response::new(&mut []);
-        let found = ParserConfig::default().parse_response_with_uninit_headers(
-            &mut parsed,
-            limited(input),
-            &mut room,
-        )?;
-        let Status::Complete(len) = found else {
+        let input_head = limited(input);
+        let usual = usual::status_line(input_head).and_then(|(status, start)| {
+            let (fields, len) = usual::fields(input_head, start, MAX_RESPONSE_FIELDS)?;
+            Some((
+                ResponseHead::new(status, fields, BodyLength::Absent),
+                Version::HTTP_11,
+                len,
+            ))
+        });
+        let parts = if usual.is_some() {
+            usual
+        } else {
+            any_response(input_head)?
+        };
+        let Some((mut head, version, len)) = parts else {
             return self.incomplete(input);
         };
-        let (fields, version) = (
-            Fields::parsed(parsed.headers, &input[..len]),
-            version(parsed.version),
-        );
-        let status =
-            StatusCode::from_u16(parsed.code.unwrap_or_default()).or(Err(Invalid("status")))?;
-        let reason = parsed
-            .reason
-            .filter(|reason| Some(*reason) != status.canonical_reason());
-        let mut head = ResponseHead {
-            status,
-            reason: reason.map(Box::from),
-            body: BodyLength::Absent,
-            is_persistent: is_persistent(&fields, version),
-            fields,
-        };
+        head.is_persistent = is_persistent(&head.fields, version);
         frame_response(&mut head, method, version)?;
-        input.advance(len);
-        self.searched = 0;
+        self.consume(input, len);
         Ok(Some(head))
     }
 
+    fn consume(&mut self, input: &mut BytesMut, len: usize) {
+        // A cleared buffer keeps its room.
+        if len == input.len() {
+            input.clear();
+        } else {
+            input.advance(len);
+        }
+        self.searched = 0;
+    }
+
     /// Parsing a head again for each byte that arrives would take quadratic time. Drops empty lines before the head.
+    #[inline]
     fn may_be_complete(&mut self, input: &mut BytesMut) -> bool {
         while let [b'\n', rest @ ..] | [b'\r', b'\n', rest @ ..] = &input[..] {
             input.advance(input.len() - rest.len());
@@ -135,6 +160,47 @@ pub(crate) fn content_length<'a>(
     Ok(length)
 }
 
+/// `None` if the head is incomplete.
+#[inline(never)]
+fn any_request(input: &[u8]) -> Result<Option<RequestParts<'_>>, FramingError> {
+    let mut room = [MaybeUninit::uninit(); MAX_REQUEST_FIELDS];
+    let mut parsed = httparse::Request::new(&mut []);
+    let Status::Complete(len) = parsed.parse_with_uninit_headers(input, &mut room)? else {
+        return Ok(None);
+    };
+    Ok(Some(RequestParts {
+        method: parsed.method.unwrap_or_default().as_bytes(),
+        target: parsed.path.unwrap_or_default().as_bytes(),
+        version: version(parsed.version),
+        fields: Fields::parsed(parsed.headers, &input[..len]),
+        len,
+    }))
+}
+
+/// A head without its framing, with its version and its length; `None` if it is incomplete.
+#[inline(never)]
+fn any_response(input: &[u8]) -> Result<Option<(ResponseHead, Version, usize)>, FramingError> {
+    let mut room = [MaybeUninit::uninit(); MAX_RESPONSE_FIELDS];
+    let mut parsed = httparse::Response::new(&mut []);
+    let mut config = ParserConfig::default();
+    // A proxy must remove them (RFC 9112, section 5.1).
+    config.allow_spaces_after_header_name_in_responses(true);
+    let Status::Complete(len) =
+        config.parse_response_with_uninit_headers(&mut parsed, input, &mut room)?
+    else {
+        return Ok(None);
+    };
+    let status =
+        StatusCode::from_u16(parsed.code.unwrap_or_default()).or(Err(Invalid("status")))?;
+    let reason = parsed
+        .reason
+        .filter(|reason| Some(*reason) != status.canonical_reason());
+    let fields = Fields::parsed(parsed.headers, &input[..len]);
+    let mut head = ResponseHead::new(status, fields, BodyLength::Absent);
+    head.reason = reason.map(Box::from);
+    Ok(Some((head, version(parsed.version), len)))
+}
+
 fn limited(input: &[u8]) -> &[u8] {
     &input[..input.len().min(MAX_HEAD_LEN)]
 }
@@ -148,9 +214,11 @@ fn version(minor: Option<u8>) -> Version {
 }
 
 /// Encodes the characters that clients send, but that a URI must not have.
-fn target(text: &str) -> Result<Uri, FramingError> {
-    let parsed = text.parse().or_else(|_| {
-        let text = text.replace('<', "%3C").replace('>', "%3E");
+fn uri(target: &[u8]) -> Result<Uri, FramingError> {
+    let parsed = Uri::try_from(target).or_else(|_| {
+        let text = String::from_utf8_lossy(target)
+            .replace('<', "%3C")
+            .replace('>', "%3E");
         let (path, query) = text.split_at(text.find('?').unwrap_or(text.len()));
         Uri::try_from(path.replace('`', "%60") + &query.replace('"', "%22"))
     });
@@ -159,10 +227,7 @@ fn target(text: &str) -> Result<Uri, FramingError> {
 
 fn is_persistent(fields: &Fields, version: Version) -> bool {
     let is_framed_twice = fields.has(Name::TransferEncoding) && fields.has(Name::ContentLength);
-    if fields
-        .all(Name::Connection)
-        .all(|value| value == b"keep-alive")
-    {
+    if !fields.has_connection_options() {
         return !is_framed_twice && (version == Version::HTTP_11 || fields.has(Name::Connection));
     }
     !is_framed_twice
@@ -171,7 +236,11 @@ fn is_persistent(fields: &Fields, version: Version) -> bool {
         && fields.all(Name::Connection).all(<[u8]>::is_ascii)
 }
 
+#[inline]
 fn is_chunked(fields: &Fields) -> Result<bool, FramingError> {
+    if !fields.has(Name::TransferEncoding) {
+        return Ok(false);
+    }
     let mut codings = fields.elements(Name::TransferEncoding);
     match codings.next_back() {
         None => Ok(false),
@@ -217,7 +286,9 @@ fn frame_response(
     head.is_persistent &= match head.status {
         StatusCode::SWITCHING_PROTOCOLS => false,
         // A body that follows later would be taken for the next response.
-        StatusCode::NO_CONTENT => !is_chunked && matches!(length, Ok(None | Some(0))),
+        StatusCode::NO_CONTENT | StatusCode::NOT_MODIFIED => {
+            !is_chunked && matches!(length, Ok(None | Some(0)))
+        }
         _ => {
             head.body != BodyLength::UntilClose
                 && length.is_ok()
@@ -225,7 +296,7 @@ fn frame_response(
         }
     };
     match stated {
-        Some(_) if plain.is_ok() && head.fields.all(Name::ContentLength).nth(1).is_none() => {}
+        Some(_) if plain.is_ok() && !head.fields.is_repeated(Name::ContentLength) => {}
         Some(length) => head
             .fields
             .set(Name::ContentLength, length.to_string().as_bytes()),

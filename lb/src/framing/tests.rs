@@ -46,10 +46,6 @@ fn an_ambiguous_message_is_refused_or_the_last_of_its_connection() {
             Err(Invalid("Transfer-Encoding")),
         ),
         (
-            "Content-Length : 7",
-            Err(Syntax(httparse::Error::HeaderName)),
-        ),
-        (
             "A: b| Content-Length: 7",
             Err(Syntax(httparse::Error::HeaderName)),
         ),
@@ -74,7 +70,8 @@ fn an_ambiguous_message_is_refused_or_the_last_of_its_connection() {
         ("HTTP/1.1 200 OK|Content-Length: 7, 7", Ok((Exact(7), true))),
         ("HTTP/1.1 200 OK", Ok((UntilClose, false))),
         ("HTTP/1.1 204 OK|Content-Length: 7", Ok((Absent, false))),
-        ("HTTP/1.1 304 OK|Content-Length: 7", Ok((Absent, true))),
+        ("HTTP/1.1 304 OK|Content-Length: 7", Ok((Absent, false))),
+        ("HTTP/1.1 304 OK|Etag: 7", Ok((Absent, true))),
     ] {
         assert_eq!(framing(lines), expected, "{lines}");
     }
@@ -112,6 +109,16 @@ fn a_head_has_limits() {
 }
 
 #[test]
+fn only_a_response_may_have_a_space_before_a_colon() {
+    let refused = Err(Syntax(httparse::Error::HeaderName));
+    assert_eq!(framing("PUT / HTTP/1.1|Content-Length : 7"), refused);
+    assert_eq!(
+        framing("HTTP/1.1 200 OK|Content-Length : 7"),
+        Ok((Exact(7), true))
+    );
+}
+
+#[test]
 fn a_request_is_written_anew_and_its_body_must_have_its_length() {
     let mut input = BytesMut::from(
         "\r\nPUT /\"`<?\"`>#x HTTP/1.0\ncontent-LENGTH:  02\nsec-websocket-KEY:k \n\n",
@@ -123,7 +130,7 @@ fn a_request_is_written_anew_and_its_body_must_have_its_length() {
     for part in [Part::Data("abc".into()), Part::Last("a".into())] {
         encoder.frame(&part, &mut output).unwrap_err();
     }
-    let expected = "PUT /\"%60%3C?%22`%3E HTTP/1.1\r\nSec-WebSocket-Key: k\r\nHost: a  B: c\r\nContent-Length: 2\r\n\r\n";
+    let expected = "PUT /\"%60%3C?%22`%3E HTTP/1.1\r\nsec-websocket-KEY: k\r\nHost: a  B: c\r\ncontent-LENGTH: 2\r\n\r\n";
     assert_eq!(str::from_utf8(&output).unwrap(), expected);
 }
 

@@ -200,7 +200,7 @@ impl Reader {
         let map = |fields: Fields| {
             without_framing(
                 fields
-                    .into_map()
+                    .to_map()
                     .expect("HTTP/2 can carry each parsed header"),
             )
         };
@@ -263,6 +263,7 @@ fn response_by_hyper(input: Input, method: &Method) -> (Option<Message>, bool) {
             ..input
         };
         let begun = client::conn::http1::Builder::new()
+            .allow_spaces_after_header_name_in_responses(true)
             .max_headers(MAX_RESPONSE_FIELDS)
             .handshake(input)
             .await;

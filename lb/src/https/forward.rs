@@ -41,17 +41,19 @@ enum Reply {
     Forwarded(ResponseHead, Link),
 }
 
+/// `last_host` is for [`headers::take_host`].
 pub(super) async fn answer(
     session: &Session,
     head: &mut RequestHead,
     client: &mut dyn Downstream,
+    last_host: &mut Option<Authority>,
 ) -> Answered {
     let mut exchange = Exchange::begin(session, head);
     let Some(_turn) = unless_gone(client, session.turn()).await else {
         return Answered::BrokenOff;
     };
     let mut transfer = Transfer::new(client, &session.client, head.version);
-    let page = match forward(session, head, &mut transfer, &mut exchange).await {
+    let page = match forward(session, head, last_host, &mut transfer, &mut exchange).await {
         Ok(Reply::Forwarded(mut response, mut link)) => {
             let (status, body) = (response.status, response.body);
             let is_cut_short = transfer.request == Delivery::Refused && transfer.upload.is_some();
@@ -114,18 +116,19 @@ pub(super) fn send_page(
 async fn forward(
     session: &Session,
     head: &mut RequestHead,
+    last_host: &mut Option<Authority>,
     transfer: &mut Transfer<'_>,
     exchange: &mut Exchange<'_>,
 ) -> Result<Reply, Refusal> {
     let lacks_host = headers::supply_host(head, session.addresses.destination);
-    let host = headers::take_host(head)?;
-    exchange.note_host(headers::name(&host));
+    let host = headers::take_host(head, last_host)?;
+    exchange.note_host(headers::name(host));
     let found = |route: &Route| {
         exchange.note_route(&route.port);
         let client = &session.client;
         client.log(|entry| entry.note_port(Arc::clone(&route.port)));
     };
-    let (route, is_guarded) = match admit(session, &host, head, found) {
+    let (route, is_guarded) = match admit(session, host, head, found) {
         Ok(Admission::Forward(route, is_guarded)) => (route, is_guarded),
         Ok(Admission::Redirect(location)) => return Ok(Reply::Own(Page::redirect(&location))),
         Ok(Admission::Challenge(answer)) => {
@@ -139,7 +142,7 @@ async fn forward(
 
     let claim = Claim::of(&head.fields, route.trusts(session.addresses.source.ip()));
     let (is_grpc, expects_continue) = (grpc::is_call(head), headers::expects_continue(head));
-    prepare(session, &route, &host, head, exchange);
+    prepare(session, &route, host, head, exchange);
     if is_grpc {
         grpc::to_http2(head, host.clone())?;
     }
@@ -162,7 +165,7 @@ async fn forward(
         cache::make_private(&mut response.fields);
     }
     if route.stripped.is_some() {
-        location::restore_prefix(&mut response.fields, &host, &route.settings.path);
+        location::restore_prefix(&mut response.fields, host, &route.settings.path);
     }
     transfer.awaits_status = is_grpc && response.status == StatusCode::OK;
     // A call without messages has its status in the head. Clients refuse further frames then.

@@ -33,19 +33,30 @@ pub(super) fn supply_host(head: &mut RequestHead, local: SocketAddr) -> bool {
     lacks_host
 }
 
-/// Returns the host that a request is for, and leaves only path and query in its URI.
-pub(super) fn take_host(head: &mut RequestHead) -> Result<Authority, Refusal> {
+/// Returns the host that a request is for, and leaves only path and query in its URI. `last` keeps the host for the
+/// connection's next request, which usually has the same one.
+pub(super) fn take_host<'a>(
+    head: &mut RequestHead,
+    last: &'a mut Option<Authority>,
+) -> Result<&'a Authority, Refusal> {
     if head.method == Method::CONNECT {
         return Err(Refusal::Unsupported("the method CONNECT"));
     }
-    let mut hosts = head.fields.all(Name::Host);
     // The URI has precedence (RFC 9112, section 3.2.2).
-    let host = match (head.uri.authority(), hosts.next(), hosts.next()) {
-        (Some(host), _, None) => Some(host.clone()),
-        (None, Some(host), None) => Authority::try_from(host).ok(),
-        _ => None,
-    };
-    let host = host.filter(is_name_and_port).ok_or(Refusal::Host)?;
+    match (head.uri.authority(), head.fields.get(Name::Host)) {
+        _ if head.fields.is_repeated(Name::Host) => return Err(Refusal::Host),
+        (Some(host), _) => *last = Some(host.clone()).filter(is_name_and_port),
+        (None, Some(host))
+            if last
+                .as_ref()
+                .is_some_and(|last| last.as_str().as_bytes() == host) => {}
+        (None, host) => {
+            *last = host
+                .and_then(|host| Authority::try_from(host).ok())
+                .filter(is_name_and_port)
+        }
+    }
+    let host = last.as_ref().ok_or(Refusal::Host)?;
     let path = head.uri.path_and_query().filter(|path| {
         path.path().starts_with('/') || (head.method == Method::OPTIONS && *path == "*")
     });
@@ -68,11 +79,11 @@ pub(super) fn name(host: &Authority) -> &str {
     rest.strip_suffix(':').unwrap_or(host.as_str())
 }
 
-/// Whether the client waits for `100 Continue` before it sends its body.
+/// Whether the client waits for `100 Continue` before it sends its body. Some wait even if the body is empty.
 pub(super) fn expects_continue(head: &RequestHead) -> bool {
     head.fields.lists(Name::Expect, "100-continue")
-        && !head.body.is_empty()
-        && head.version != Version::HTTP_10
+        && (head.version == Version::HTTP_11
+            || (head.version == Version::HTTP_2 && !head.body.is_empty()))
 }
 
 /// Prepares a request for an endpoint.
@@ -91,10 +102,11 @@ pub(super) fn to_endpoint(head: &mut RequestHead, origin: &Origin<'_>) {
             .next_back()
             .map(<[u8]>::to_vec);
     }
-    remove_hop_by_hop(fields, |name, text| is_withheld(name, text, origin));
+    remove_hop_by_hop(fields);
+    remove_withheld(fields, origin);
     set_upgrade(fields, upgrade);
     // HTTP/2 may split the header, and HTTP/1.1 must not (RFC 9113, section 8.2.3).
-    if fields.all(Name::Cookie).nth(1).is_some() {
+    if fields.is_repeated(Name::Cookie) {
         fields.set(Name::Cookie, &join(fields.all(Name::Cookie), "; "));
     }
     let host = origin.host.as_str().as_bytes();
@@ -126,11 +138,15 @@ pub(super) fn to_endpoint(head: &mut RequestHead, origin: &Origin<'_>) {
 pub(super) fn to_client(head: &mut ResponseHead) {
     let needs_date = !head.is_interim();
     let fields = &mut head.fields;
-    let upgrade = fields
-        .get(Name::Upgrade)
-        .filter(|_| head.status == StatusCode::SWITCHING_PROTOCOLS);
-    let upgrade = upgrade.map(<[u8]>::to_vec);
-    remove_hop_by_hop(fields, |_, _| false);
+    let upgrade = match head.status {
+        StatusCode::SWITCHING_PROTOCOLS | StatusCode::UPGRADE_REQUIRED
+            if fields.has(Name::Upgrade) =>
+        {
+            Some(join(fields.all(Name::Upgrade), ", "))
+        }
+        _ => None,
+    };
+    remove_hop_by_hop(fields);
     set_upgrade(fields, upgrade);
     if needs_date && !fields.has(Name::Date) {
         fields.append(
@@ -140,21 +156,22 @@ pub(super) fn to_client(head: &mut ResponseHead) {
     }
 }
 
-/// Removes the headers that apply to one connection (RFC 9110, section 7.6.1), and those that `also` selects.
-pub(super) fn remove_hop_by_hop(fields: &mut Fields, also: impl Fn(Name, &[u8]) -> bool) {
+/// Removes the headers that apply to one connection (RFC 9110, section 7.6.1).
+pub(super) fn remove_hop_by_hop(fields: &mut Fields) {
     use Name::{Connection, KeepAlive, ProxyConnection, Te, TransferEncoding, Upgrade};
-    // The usual value names nothing else, and needs no allocation.
-    if !fields.all(Connection).all(|value| value == b"keep-alive") {
+    if fields.has_connection_options() {
         let listed =
             BTreeSet::from_iter(fields.elements(Connection).map(<[u8]>::to_ascii_lowercase));
         fields.remove_if(|_, text| listed.contains(&text.to_ascii_lowercase()));
     }
-    fields.remove_if(|name, text| {
-        matches!(
-            name,
-            Connection | KeepAlive | ProxyConnection | Te | TransferEncoding | Upgrade
-        ) || also(name, text)
-    });
+    fields.remove_all([
+        Connection,
+        KeepAlive,
+        ProxyConnection,
+        Te,
+        TransferEncoding,
+        Upgrade,
+    ]);
 }
 
 /// Keeps the announced trailers, except for those that a recipient needs before the body (RFC 9110, section 6.5.1).
@@ -164,12 +181,12 @@ pub(super) fn keep_announced(trailers: &mut Fields, announced: &[Vec<u8>]) {
         matches!(
             name,
             Authorization | CacheControl | ContentType | Host | SetCookie | Trailer
-        ) || matches!(
-            text,
-            b"Content-Encoding" | b"Content-Range" | b"Max-Forwards"
-        ) || !announced
+        ) || ["Content-Encoding", "Content-Range", "Max-Forwards"]
             .iter()
-            .any(|known| known.eq_ignore_ascii_case(text))
+            .any(|early| text.eq_ignore_ascii_case(early.as_bytes()))
+            || !announced
+                .iter()
+                .any(|known| known.eq_ignore_ascii_case(text))
     });
 }
 
@@ -207,21 +224,32 @@ fn set_upgrade(fields: &mut Fields, upgrade: Option<Vec<u8>>) {
     }
 }
 
-/// Whether a client's header must not reach the endpoint.
-fn is_withheld(name: Name, text: &[u8], origin: &Origin<'_>) -> bool {
+/// Removes the headers of a client that must not reach the endpoint.
+fn remove_withheld(fields: &mut Fields, origin: &Origin<'_>) {
+    use Name::{Forwarded, ForwardedFor, ForwardedHost, ForwardedPrefix, ForwardedProto, OtherX};
+    fields.remove_all([Name::Expect, Name::Trailer, Name::ProxyAuthorization]);
+    let suspects = [
+        Forwarded,
+        ForwardedFor,
+        ForwardedHost,
+        ForwardedPrefix,
+        ForwardedProto,
+        OtherX,
+    ];
+    if !origin.trust_headers.is_empty() || fields.has_any(suspects) {
+        fields.remove_if(|name, text| is_untrusted(name, text, origin));
+    }
+}
+
+fn is_untrusted(name: Name, text: &[u8], origin: &Origin<'_>) -> bool {
     let is_spelling = |named: &&String| named.len() == text.len() && begins_with_words(text, named);
-    let is_untrusted = match origin.trust_headers.iter().find(is_spelling) {
+    match origin.trust_headers.iter().find(is_spelling) {
         Some(named) => !origin.is_trusted || !text.eq_ignore_ascii_case(named.as_bytes()),
-        None if text.starts_with(b"X") => {
+        None if matches!(text, [b'X' | b'x', ..]) => {
             begins_with_words(text, "x-forwarded") || begins_with_words(text, "x-real-ip")
         }
         None => name == Name::Forwarded,
-    };
-    is_untrusted
-        || matches!(
-            name,
-            Name::Expect | Name::Trailer | Name::ProxyAuthorization
-        )
+    }
 }
 
 /// All separators are equal here: CGI and its successors do not tell `X_Real_IP` from `X-Real-IP`.

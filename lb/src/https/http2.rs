@@ -197,7 +197,7 @@ impl<R: Role> Peer for Http2Peer<R> {
                 return Ok(());
             }
             Part::Last(data) => stream.send_data(hold(data), true)?,
-            Part::Trailers(fields) => stream.send_trailers(fields.into_map()?)?,
+            Part::Trailers(fields) => stream.send_trailers(fields.to_map()?)?,
         }
         self.sending = None;
         Ok(())
@@ -218,7 +218,7 @@ impl<R: Role> Peer for Http2Peer<R> {
 impl Downstream for Http2Peer<SendResponse<Bytes>> {
     fn put_response(&mut self, head: ResponseHead) -> Result<(), PeerError> {
         let mut response = Response::new(());
-        (*response.status_mut(), *response.headers_mut()) = (head.status, head.fields.into_map()?);
+        (*response.status_mut(), *response.headers_mut()) = (head.status, head.fields.to_map()?);
         if head.status.is_informational() {
             return Ok(self.role.send_informational(response)?);
         }
@@ -232,8 +232,7 @@ impl Upstream for Http2Peer<Caller> {
     fn put_request(&mut self, head: &RequestHead) -> Result<(), PeerError> {
         let mut request = Request::new(());
         (*request.method_mut(), *request.uri_mut()) = (head.method.clone(), head.uri.clone());
-        (*request.version_mut(), *request.headers_mut()) =
-            (Version::HTTP_2, head.fields.clone().into_map()?);
+        (*request.version_mut(), *request.headers_mut()) = (Version::HTTP_2, head.fields.to_map()?);
         // A clone needs no wait: h2 queues its first stream until the endpoint allows it.
         let (response, stream) = self
             .role

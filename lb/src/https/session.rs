@@ -164,8 +164,8 @@ impl Session {
         self.is_closing.load(Ordering::Relaxed)
     }
 
-    async fn serve_http1(&self, stream: Stream) -> HttpEnd {
-        let mut peer = Http1Peer::new(stream);
+    async fn serve_http1(&self, stream: Stream, wire: &Wire) -> HttpEnd {
+        let (mut peer, mut last_host) = (Http1Peer::new(stream), None);
         loop {
             let mut next = poll_fn(|cx| match peer.poll_request(cx) {
                 Poll::Pending if self.is_closing() && !peer.has_input() => Poll::Ready(Ok(None)),
@@ -173,7 +173,7 @@ impl Session {
             })
             .await;
             let answered = match &mut next {
-                Ok(Some(head)) => forward::answer(self, head, &mut peer).await,
+                Ok(Some(head)) => forward::answer(self, head, &mut peer, &mut last_host).await,
                 Ok(None) => break,
                 Err(PeerError::Framing(error)) => {
                     forward::send_page(self, Refusal::Head(*error).page(), &Method::GET, &mut peer)
@@ -254,7 +254,7 @@ impl Session {
                         .await
                         .is_pending()
                         && matches!(
-                            forward::answer(&session, &mut head, &mut peer).await,
+                            forward::answer(&session, &mut head, &mut peer, &mut None).await,
                             Answered::Completely
                         )
                     {

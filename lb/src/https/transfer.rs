@@ -8,6 +8,7 @@
 //! | the endpoint responds before the upload ends | the upload continues for as long as the endpoint takes it |
 //! | the endpoint stops taking the upload | its response is still read: it may be a 413 |
 //! | the client leaves, or breaks off its upload | the caller drops the link, which resets it |
+//! | the client leaves after its complete upload | the endpoint gets the upload, and then the reset |
 
 use std::{
     sync::Arc,
@@ -47,6 +48,8 @@ pub(super) struct Transfer<'a> {
     pub(super) request: Delivery,
     /// A gRPC call whose status is still to come.
     pub(super) awaits_status: bool,
+    /// The client has its `100 Continue`.
+    pub(super) has_continued: bool,
     hints_left: u8,
     /// Since when the client has had no room for the response.
     blocked_since: Option<Instant>,
@@ -73,6 +76,7 @@ impl<'a> Transfer<'a> {
             upload: None,
             request: Delivery::Sending,
             awaits_status: false,
+            has_continued: false,
             hints_left: if version == Version::HTTP_2 {
                 MAX_HINTS
             } else {
@@ -124,7 +128,7 @@ impl<'a> Transfer<'a> {
             };
             match &mut part {
                 Part::Trailers(fields) => {
-                    headers::remove_hop_by_hop(fields, |_, _| false);
+                    headers::remove_hop_by_hop(fields);
                     if let Some(failure) = grpc::failure(fields) {
                         exchange.note_failure(RequestEvent::CallError, &failure);
                     }

@@ -158,7 +158,7 @@ impl Outgoing<'_> {
         link: &mut Link,
     ) -> Result<ResponseHead, Refusal> {
         transfer.request = Delivery::Sending;
-        if self.expects_continue {
+        if self.expects_continue && !std::mem::replace(&mut transfer.has_continued, true) {
             let interim =
                 ResponseHead::new(StatusCode::CONTINUE, Fields::default(), BodyLength::Absent);
             transfer
