@@ -26,10 +26,12 @@
 //! - The balancer writes the framing, `Host` and `X-Forwarded-*` of each request itself. Bytes pass unparsed only after
 //!   an upgrade that both sides agreed to, and never for an upgrade to HTTP/2.
 //! - With passthrough, the endpoint gets every byte of the client's handshake, and no request of another connection.
-//! - A connection to an endpoint is reused only after a complete request and response. With a PROXY header, or after
+//! - A connection to an endpoint is reused only after a complete request and response that are unlikely to leave
+//!   stray bytes (`reuse.rs`), and not while it keeps others waiting (`starvation.rs`). With a PROXY header, or after
 //!   an NTLM or Negotiate login (`login.rs`), it serves one client.
 //! - A request that cannot be repeated is never sent twice. It reuses a connection only if the endpoint was seen to keep
 //!   connections open (`port/persistence.rs`), or if the connection has its login.
+//! - After an early response, the client's connection serves the next request, or the response has announced its end.
 //! - An incomplete body ends with a reset of the connection or stream, in both directions; a gRPC call with `UNAVAILABLE`.
 //! - A client's permit includes one connection to an endpoint. Further streams and kept connections need further
 //!   permits, and leave a quarter to new clients.
@@ -61,14 +63,17 @@ mod headers;
 mod hello;
 mod http1;
 mod http2;
+mod linger;
 mod location;
 mod login;
 mod names;
 mod peer;
 mod pool;
 mod refusal;
+mod reuse;
 mod seldom;
 mod session;
+mod starvation;
 mod target;
 mod transfer;
 mod tunnel;
@@ -88,7 +93,10 @@ use arc_swap::{ArcSwap, ArcSwapOption};
 use tokio_util::sync::CancellationToken;
 
 pub(crate) use self::certificates::check as check_certificate;
-use self::{certificates::Certificates, refusal::Refusal, target::Target, worker::Worker};
+use self::{
+    certificates::Certificates, refusal::Refusal, starvation::Starvation, target::Target,
+    worker::Worker,
+};
 use crate::{
     network::Network,
     port::Port,
@@ -107,6 +115,7 @@ pub(crate) struct Https {
     /// Started when clients need them.
     workers: Mutex<Vec<Arc<Worker>>>,
     max_workers: usize,
+    starvation: Arc<Starvation>,
     /// Cancelled when the balancer stops listening.
     parting: CancellationToken,
     /// Ends the threads, which resets their connections.
@@ -146,6 +155,7 @@ impl Https {
             secure_gates: ArcSwap::default(),
             workers: Mutex::default(),
             max_workers,
+            starvation: Arc::default(),
             parting: CancellationToken::new(),
             ended: shared.abort.child_token(),
             shared,
@@ -172,7 +182,9 @@ impl Https {
     /// Asks all HTTP clients to use a new connection for further requests.
     pub(crate) fn part(&self) {
         self.parting.cancel();
-        self.close_unwanted();
+        for worker in lock(&self.workers).iter() {
+            worker.pool.part();
+        }
     }
 
     /// The thread with the fewest clients. Starts another one if all have clients.

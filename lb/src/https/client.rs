@@ -3,6 +3,7 @@
 use std::{
     io,
     os::fd::OwnedFd,
+    pin::pin,
     sync::{
         Arc, Mutex,
         atomic::{AtomicBool, AtomicUsize, Ordering},
@@ -21,7 +22,7 @@ use super::{
     Front, Gate,
     handshake::{self, Protocol},
     lock,
-    seldom::seldom,
+    seldom::unless,
     session, tunnel,
     wire::{Stream, Wire},
     worker::Worker,
@@ -180,14 +181,11 @@ impl Client {
                 _ => session::serve(self, addresses, protocol, stream, &wire).await,
             }
         };
-        let end = tokio::select! {
-            biased;
-            () = seldom(self.shed.notified()) => {
-                port.count_shed();
-                End::Shed
-            }
-            end = served => end,
-        };
+        let end = unless(self.shed.notified(), pin!(served)).await;
+        let end = end.unwrap_or_else(|| {
+            port.count_shed();
+            End::Shed
+        });
         if end == End::Closed {
             wire.linger().await;
         }

@@ -218,7 +218,9 @@ impl<'a> Exchange<'a> {
                 request.outcome(event, self.unread_for, now),
                 request.waited(now),
             );
-            let head_at = head_at.filter(|_| outcome != RequestOutcome::Spoilt);
+            // Without an upload, the wait for a response is its latency.
+            let is_wait = began_at.is_some() && request.upload.is_none();
+            let head_at = head_at.filter(|_| outcome != RequestOutcome::Spoilt && !is_wait);
             attempt.result.latency = head_at.map_or(waited, |at| at.duration_since(request.at));
             self.report(outcome, outcome.for_outlier_detection(waited), now);
         } else if matches!(event, RequestEvent::Error | RequestEvent::CallError)

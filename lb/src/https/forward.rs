@@ -38,7 +38,7 @@ pub(super) enum Answered {
 
 enum Reply {
     Own(Page),
-    Forwarded(ResponseHead, Link),
+    Forwarded(ResponseHead, Box<Link>),
 }
 
 /// `last_host` is for [`headers::take_host`].
@@ -56,7 +56,9 @@ pub(super) async fn answer(
     let page = match forward(session, head, last_host, &mut transfer, &mut exchange).await {
         Ok(Reply::Forwarded(mut response, mut link)) => {
             let (status, body) = (response.status, response.body);
-            let is_cut_short = transfer.request == Delivery::Refused && transfer.upload.is_some();
+            // The client can stop an upload that the endpoint will not take (RFC 9110, section 10.1.1).
+            let is_cut_short = transfer.upload.is_some()
+                && (transfer.request == Delivery::Refused || !response.is_persistent);
             response.is_persistent = !is_cut_short && !session.is_ending();
             exchange.note_reply(status);
             // A stream may rightly stay silent after its head. A body with a length must begin to count as an answer.
@@ -145,6 +147,8 @@ async fn forward(
     prepare(session, &route, host, head, exchange);
     if is_grpc {
         grpc::to_http2(head, host.clone())?;
+    } else if route.settings.no_keepalive && !claim.has_login && !head.fields.has(Name::Upgrade) {
+        head.fields.append(Name::Connection, b"close");
     }
     transfer.upload = (!head.body.is_empty()).then(|| exchange.begin_upload());
     let outgoing = Outgoing {
@@ -233,7 +237,12 @@ async fn break_off(
 }
 
 /// Passes on a link whose response is complete. Without a complete request, it is reset.
-fn release(session: &Session, mut link: Link, status: StatusCode, request: Delivery) -> Answered {
+fn release(
+    session: &Session,
+    mut link: Box<Link>,
+    status: StatusCode,
+    request: Delivery,
+) -> Answered {
     let ahead = link.sender.finish();
     if status == StatusCode::SWITCHING_PROTOCOLS {
         link.wire.put_back(ahead);

@@ -198,6 +198,10 @@ fn choose(
         Protocol::Challenge => (BASIC.clone(), &certificates.challenges),
         _ => (RESUMING.clone(), &certificates.regular),
     };
+    if protocol == Protocol::Raw {
+        // A client that only sends would never read them. Its close is then a reset, which discards its unsent bytes.
+        config.send_tls13_tickets = 0;
+    }
     config.cert_resolver = store.find(name)?;
     config.alpn_protocols = accepted.iter().map(|one| one.to_vec()).collect();
     Some((config, protocol))

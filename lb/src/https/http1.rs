@@ -44,9 +44,6 @@ pub(super) struct Http1Peer {
     trailer_names: Option<Vec<Vec<u8>>>,
     is_persistent: bool,
     is_reading_body: bool,
-    /// A failed write takes the error of a reset, after which a read finds an orderly end. A broken pipe means that
-    /// such an end has really preceded the reset.
-    has_write_failed: bool,
 }
 
 /// The bytes that wait for the socket, in this order.
@@ -73,7 +70,6 @@ impl Http1Peer {
             trailer_names: None,
             is_persistent: true,
             is_reading_body: false,
-            has_write_failed: false,
         }
     }
 
@@ -103,9 +99,16 @@ impl Http1Peer {
         !self.encoder.is_done() || self.output.needs_flush
     }
 
+    /// Discards the rest of an upload after a response that has promised to keep the connection.
+    pub(super) fn poll_skip_body(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        while self.is_persistent && !self.decoder.is_done() {
+            self.is_persistent = ready!(self.poll_part(cx)).is_ok();
+        }
+        Poll::Ready(())
+    }
+
     /// Ends a client's request, and returns whether another one may follow.
     pub(super) fn end_request(&mut self) -> bool {
-        self.discard_body();
         if self.read_len > SMALL_READ && self.input.is_empty() {
             (self.input, self.read_len) = (BytesMut::new(), SMALL_READ);
         }
@@ -145,11 +148,7 @@ impl Http1Peer {
         if room(&self.input) == 0 {
             self.read_len = LARGE_READ;
         }
-        Poll::Ready(if len == 0 && self.has_write_failed {
-            Err(io::ErrorKind::ConnectionReset.into())
-        } else {
-            Ok(len)
-        })
+        Poll::Ready(Ok(len))
     }
 }
 
@@ -197,9 +196,7 @@ impl Peer for Http1Peer {
 
     fn poll_flush(&mut self, cx: &mut Context<'_>) -> Polled<()> {
         if self.output.needs_flush {
-            ready!(self.output.poll_send(cx, &mut self.stream)).inspect_err(|error| {
-                self.has_write_failed |= error.kind() != io::ErrorKind::BrokenPipe
-            })?;
+            ready!(self.output.poll_send(cx, &mut self.stream))?;
         }
         Poll::Ready(Ok(()))
     }

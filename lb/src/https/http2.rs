@@ -1,7 +1,6 @@
 //! A stream of HTTP/2 from a client, or to an endpoint for gRPC.
 
 use std::{
-    future::poll_fn,
     pin::Pin,
     sync::Arc,
     task::{Context, Poll, Waker, ready},
@@ -13,14 +12,14 @@ use h2::{
     client::{ResponseFuture, SendRequest},
     server::SendResponse,
 };
-use hyper::{Request, Response, Version};
-use tokio::time::timeout;
+use hyper::{Method, Request, Response, Version};
 
 use super::{
     backlog::{Backlog, Entry},
     client::Client,
+    linger::linger,
     peer::{Downstream, Peer, PeerError, Polled, Upstream},
-    wire::{LINGER, Wire},
+    wire::Wire,
 };
 use crate::framing::{
     BodyLength, Fields, FramingError, MAX_HEAD_LEN, Name, Part, RequestHead, ResponseHead,
@@ -72,7 +71,12 @@ pub(super) fn accept(
         .ok()
         .flatten();
     let body = if stream.is_end_stream() {
-        length.map_or(BodyLength::Absent, |_| BodyLength::Exact(0))
+        // Some servers refuse these methods without a length (RFC 9110, section 8.6).
+        if length.is_some() || [Method::POST, Method::PUT, Method::PATCH].contains(&parts.method) {
+            BodyLength::Exact(0)
+        } else {
+            BodyLength::Absent
+        }
     } else {
         length.map_or(BodyLength::Chunked, BodyLength::Exact)
     };
@@ -145,10 +149,11 @@ impl Http2Peer<SendResponse<Bytes>> {
     /// as 413 that has just arrived.
     pub(super) async fn linger(&mut self) {
         if self.upload.is_some() {
-            let discard =
-                async { while let Ok(Part::Data(_)) = poll_fn(|cx| self.poll_part(cx)).await {} };
-            // The stream also ends after a timeout.
-            let _ = Box::pin(timeout(LINGER, discard)).await;
+            linger(|cx| {
+                self.poll_part(cx)
+                    .map(|part| matches!(part, Ok(Part::Data(_))))
+            })
+            .await;
         }
     }
 }
@@ -216,7 +221,10 @@ impl<R: Role> Peer for Http2Peer<R> {
 }
 
 impl Downstream for Http2Peer<SendResponse<Bytes>> {
-    fn put_response(&mut self, head: ResponseHead) -> Result<(), PeerError> {
+    fn put_response(&mut self, mut head: ResponseHead) -> Result<(), PeerError> {
+        // A 426 has these, but HTTP/2 forbids them.
+        head.fields.remove(Name::Upgrade);
+        head.fields.remove(Name::Connection);
         let mut response = Response::new(());
         (*response.status_mut(), *response.headers_mut()) = (head.status, head.fields.to_map()?);
         if head.status.is_informational() {

@@ -40,7 +40,7 @@ const MAX_LINKS: usize = 32;
 /// What a request says about logins.
 #[derive(Clone, Copy)]
 pub(super) struct Claim {
-    has_login: bool,
+    pub(super) has_login: bool,
     /// No server could take its `Authorization` for anything but a step of a login.
     has_token: bool,
     is_from_proxy: bool,
@@ -56,7 +56,9 @@ pub(super) struct Owner {
 
 /// The idle links with an owner, by [`Client::id`]. The oldest is first, so that a client stays on one link.
 #[derive(Default)]
-pub(super) struct Logins(Mutex<BTreeMap<usize, Vec<(Link, Permit)>>>);
+pub(super) struct Logins(Mutex<BTreeMap<usize, IdleLinks>>);
+
+type IdleLinks = Vec<(Box<Link>, Permit)>;
 
 impl Claim {
     /// Takes the headers as the client has sent them.
@@ -97,7 +99,7 @@ impl Logins {
         claim: Claim,
         port: &Arc<Port>,
         version: Version,
-    ) -> Option<(Lease, Link)> {
+    ) -> Option<(Lease, Box<Link>)> {
         if !client.has_login.load(Ordering::Relaxed) || (claim.is_from_proxy && !claim.has_token) {
             return None;
         }
@@ -115,7 +117,7 @@ impl Logins {
     /// Keeps or closes a link whose response is complete. The owner must still exist.
     pub(super) fn put(
         &self,
-        link: Link,
+        link: Box<Link>,
         owner: Owner,
         admit: impl FnOnce(&Link) -> Option<Permit>,
     ) {
@@ -147,7 +149,7 @@ impl Logins {
     }
 }
 
-fn close(links: impl Iterator<Item = (Link, Permit)>) {
+fn close(links: impl Iterator<Item = (Box<Link>, Permit)>) {
     links.for_each(|(link, _)| link.wire.close_in_order());
 }
 

@@ -2,9 +2,12 @@
 
 use std::{
     collections::BTreeMap,
-    future::pending,
+    future::{pending, poll_fn},
     pin::Pin,
-    sync::{Arc, Mutex},
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicBool, Ordering},
+    },
     task::{Context, Poll},
     time::Duration,
 };
@@ -23,6 +26,7 @@ use super::{
     login::{Logins, Owner},
     peer::{PeerError, Upstream},
     seldom::seldom,
+    starvation::Starvation,
     wire::{Wire, until_lost},
     worker::Worker,
 };
@@ -42,6 +46,10 @@ pub(super) struct Link {
     pub(super) wire: Wire,
     /// It was opened because the endpoint may not keep connections open. One such connection is kept to find that out.
     pub(super) is_trial: bool,
+    /// It must not serve another client's request.
+    pub(super) is_spent: bool,
+    /// When its latest request was sent.
+    pub(super) sent_at: std::time::Instant,
     /// Present after a login.
     pub(super) owner: Option<Owner>,
     pub(super) endpoint: Arc<Endpoint>,
@@ -55,16 +63,18 @@ pub(super) struct Link {
 /// The idle connections of one thread. They have no lease, so they do not delay a drain.
 pub(super) struct Pool {
     shared: Arc<Shared>,
-    parting: CancellationToken,
+    /// Each request reads this, which costs less than asking a token.
+    is_parting: AtomicBool,
     /// The newest is last and is used first, so that surplus connections expire. Comparing keys costs less
     /// than hashing them.
     idle: Mutex<BTreeMap<Key, Vec<Idle>>>,
     filled: Notify,
     pub(super) logins: Logins,
+    pub(super) starvation: Arc<Starvation>,
 }
 
 struct Idle {
-    link: Link,
+    link: Box<Link>,
     since: Instant,
     _permit: Permit,
 }
@@ -102,11 +112,23 @@ impl Link {
             sender,
             wire,
             is_trial: false,
+            is_spent: false,
+            sent_at: std::time::Instant::now(),
             owner: None,
             endpoint,
             key,
             watchdog: AbortOnDropHandle::new(watchdog),
         })
+    }
+
+    /// Resets the connection once the endpoint has the complete request of a client that has left.
+    pub(super) async fn deliver_request(mut self, worker: Arc<Worker>) {
+        let rest = poll_fn(|cx| self.sender.poll_flush(cx).map(drop));
+        tokio::select! {
+            biased;
+            () = self.wire.until_fenced() => {}
+            () = self.wire.until_delivered(rest, &worker) => {}
+        }
     }
 
     pub(super) fn is_lost(&self) -> bool {
@@ -151,26 +173,42 @@ impl Link {
 }
 
 impl Pool {
-    pub(super) fn new(shared: Arc<Shared>, parting: CancellationToken) -> Self {
+    pub(super) fn new(
+        shared: Arc<Shared>,
+        parting: &CancellationToken,
+        starvation: Arc<Starvation>,
+    ) -> Self {
         Self {
+            starvation,
             shared,
-            parting,
+            is_parting: parting.is_cancelled().into(),
             idle: Mutex::default(),
             filled: Notify::new(),
             logins: Logins::default(),
         }
     }
 
-    pub(super) fn take(&self, key: &Key) -> Option<Link> {
+    /// Whether the balancer has stopped listening.
+    pub(super) fn is_parting(&self) -> bool {
+        self.is_parting.load(Ordering::Relaxed)
+    }
+
+    /// Closes all idle connections, and keeps no others.
+    pub(super) fn part(&self) {
+        self.is_parting.store(true, Ordering::Relaxed);
+        self.sweep();
+    }
+
+    pub(super) fn take(&self, key: &Key) -> Option<Box<Link>> {
         let mut idle = lock(&self.idle);
         let list = idle.get_mut(key)?;
         std::iter::from_fn(|| list.pop())
             .map(|one| one.link)
-            .find(Link::check_kept)
+            .find(|link| link.check_kept())
     }
 
     /// Keeps or closes a connection whose request and response are complete.
-    pub(super) fn put(&self, mut link: Link) {
+    pub(super) fn put(&self, mut link: Box<Link>) {
         if let Some(owner) = link.owner {
             let admit = |link: &Link| {
                 self.is_wanted(link)
@@ -184,6 +222,8 @@ impl Pool {
             && idle.get(&link.key).is_some_and(|list| !list.is_empty());
         let now = Instant::now();
         if !is_surplus
+            && !link.is_spent
+            && !self.is_claimed(&link, now, now)
             && link.expires_at.is_none_or(|at| now < at)
             && self.is_wanted(&link)
             && let Some(permit) = self.shared.room.take_spare()
@@ -192,7 +232,10 @@ impl Pool {
             if idle.is_empty() {
                 self.filled.notify_one();
             }
-            let list = idle.entry(link.key.clone()).or_default();
+            let list = match idle.get_mut(&link.key) {
+                Some(list) => list,
+                None => idle.entry(link.key.clone()).or_default(),
+            };
             list.push(Idle {
                 link,
                 since: now,
@@ -222,6 +265,16 @@ impl Pool {
         });
     }
 
+    /// Closes the connections that keep requests waiting.
+    pub(super) fn close_claimed(&self) {
+        let now = Instant::now();
+        for list in lock(&self.idle).values_mut() {
+            for idle in list.extract_if(.., |idle| self.is_claimed(&idle.link, idle.since, now)) {
+                idle.link.wire.close_in_order();
+            }
+        }
+    }
+
     /// Sweeps regularly while there are idle connections. Never returns.
     pub(super) async fn expire(&self) {
         loop {
@@ -233,7 +286,19 @@ impl Pool {
         }
     }
 
+    fn is_claimed(&self, link: &Link, idle_since: Instant, now: Instant) -> bool {
+        let latency = || {
+            idle_since
+                .into_std()
+                .saturating_duration_since(link.sent_at)
+        };
+        link.key.1 != Version::HTTP_2
+            && self
+                .starvation
+                .claims(link.endpoint.address, latency, now.into_std())
+    }
+
     fn is_wanted(&self, link: &Link) -> bool {
-        link.is_open() && !link.endpoint.is_leaving() && !self.parting.is_cancelled()
+        link.is_open() && !link.endpoint.is_leaving() && !self.is_parting()
     }
 }

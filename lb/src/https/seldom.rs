@@ -5,6 +5,7 @@
 
 use std::{
     future::poll_fn,
+    pin::Pin,
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
@@ -19,7 +20,7 @@ struct Alarm {
 }
 
 /// Polls the future only if it has asked for that. It must stay in one task.
-pub(super) fn seldom<F: Future>(future: F) -> impl Future<Output = F::Output> {
+pub(super) fn seldom<F: Future>(future: F) -> impl Future<Output = F::Output> + Unpin {
     let (mut future, mut alarm) = (Box::pin(future), None);
     poll_fn(move |cx| {
         let alarm = alarm.get_or_insert_with(|| {
@@ -36,6 +37,18 @@ pub(super) fn seldom<F: Future>(future: F) -> impl Future<Output = F::Output> {
         future
             .as_mut()
             .poll(&mut Context::from_waker(&Arc::clone(alarm).into()))
+    })
+}
+
+/// Runs `work`, unless `interruption` ends first. This costs each poll of the work less than `select!` does.
+pub(super) fn unless<W: Future>(
+    interruption: impl Future<Output = ()>,
+    mut work: Pin<&mut W>,
+) -> impl Future<Output = Option<W::Output>> {
+    let mut interruption = seldom(interruption);
+    poll_fn(move |cx| match Pin::new(&mut interruption).poll(cx) {
+        Poll::Ready(()) => Poll::Ready(None),
+        Poll::Pending => work.as_mut().poll(cx).map(Some),
     })
 }
 

@@ -28,7 +28,7 @@ use super::{
     http2, lock,
     peer::{Peer, PeerError},
     refusal::Refusal,
-    seldom::seldom,
+    seldom::unless,
     tunnel,
     wire::{Stream, Wire, until_lost},
 };
@@ -103,14 +103,11 @@ pub(super) async fn serve(
                 .await
                 .map_or(HttpEnd::Abandoned, |()| HttpEnd::Closed)
         } else {
-            Box::pin(session.serve_http1(stream)).await
+            Box::pin(session.serve_http1(stream, wire)).await
         }
     };
-    let end = tokio::select! {
-        biased;
-        () = seldom(session.watch(wire)) => HttpEnd::Reset,
-        end = served => end,
-    };
+    let end = unless(session.watch(wire), pin!(served)).await;
+    let end = end.unwrap_or(HttpEnd::Reset);
     match end {
         HttpEnd::Closed => End::Closed,
         // Many clients leave without `close_notify`.
@@ -157,7 +154,7 @@ impl Session {
     /// Whether the next response must announce the end of the connection. HTTP/2 has GOAWAY for that.
     pub(super) fn is_ending(&self) -> bool {
         self.protocol == Protocol::Http1
-            && (self.is_closing() || self.client.worker.parting.is_cancelled())
+            && (self.is_closing() || self.client.worker.pool.is_parting())
     }
 
     fn is_closing(&self) -> bool {
@@ -181,14 +178,12 @@ impl Session {
                 Err(_) => return HttpEnd::Abandoned,
             };
             if matches!(answered, Answered::BrokenOff) {
-                let end = if peer.is_sending() {
-                    HttpEnd::Reset
-                } else {
-                    HttpEnd::Abandoned
-                };
-                // The client gets the beginning of the response, if that needs no wait.
-                poll_fn(|cx| Poll::Ready(peer.poll_flush(cx).is_ready())).await;
-                return end;
+                if !peer.is_sending() {
+                    return HttpEnd::Abandoned;
+                }
+                let rest = poll_fn(|cx| peer.poll_flush(cx).map(drop));
+                Box::pin(wire.until_delivered(rest, &self.client.worker)).await;
+                return HttpEnd::Reset;
             }
             if poll_fn(|cx| peer.poll_flush(cx)).await.is_err() {
                 return HttpEnd::Reset;
@@ -199,6 +194,7 @@ impl Session {
                     endpoint,
                 };
             }
+            poll_fn(|cx| peer.poll_skip_body(cx)).await;
             if !peer.end_request() {
                 break;
             }

@@ -17,12 +17,13 @@ use super::{
     peer::{PeerError, unless_gone},
     pool::{Key, Link},
     refusal::Refusal,
+    reuse,
     session::Session,
     target::Route,
     transfer::{Delivery, Transfer},
 };
 use crate::{
-    framing::{BodyLength, Fields, Name, RequestHead, ResponseHead},
+    framing::{BodyLength, Fields, FramingError, Name, RequestHead, ResponseHead},
     port::{Affinity, Lease},
 };
 
@@ -38,13 +39,13 @@ pub(super) struct Outgoing<'a> {
 }
 
 impl Outgoing<'_> {
-    /// The endpoint may close a kept connection at the same moment. The request is then repeated once on a new connection,
+    /// The endpoint may close a kept connection at the same moment, or send stray bytes on it. The request is then repeated once on a new connection,
     /// if it was not sent, or if it is idempotent and has no body.
     pub(super) async fn send(
         &self,
         transfer: &mut Transfer<'_>,
         exchange: &mut Exchange<'_>,
-    ) -> Result<(ResponseHead, Link), Refusal> {
+    ) -> Result<(ResponseHead, Box<Link>), Refusal> {
         let Self {
             session,
             route,
@@ -92,7 +93,9 @@ impl Outgoing<'_> {
                 sent_at = Instant::now();
             }
             let Some(mut link) = link else { continue };
-            link.is_trial = !is_safe;
+            (link.is_trial, link.sent_at) = (!is_safe, sent_at);
+            let _waiting =
+                (!is_kept).then(|| worker.pool.starvation.begin_wait(endpoint.address, sent_at));
             dial.end_wait();
             let affinity = cookie.map(|_| Affinity::to(endpoint, dial.affinity));
             exchange.note_sent(&lease, sent_at, affinity.map(|affinity| affinity.visitor));
@@ -109,7 +112,7 @@ impl Outgoing<'_> {
                         if is_kept {
                             link.note_open();
                         }
-                        claim.settle(&mut link, &session.client, &response);
+                        self.settle(&mut link, &response);
                         if let Some((cookie, new)) =
                             cookie.zip(affinity).filter(|_| affinity != dial.affinity)
                         {
@@ -127,6 +130,15 @@ impl Outgoing<'_> {
                             return Err(closed);
                         }
                     }
+                    Err(Refusal::ClientLeft)
+                        if !head.body.is_empty() && transfer.upload.is_none() =>
+                    {
+                        tokio::spawn(link.deliver_request(Arc::clone(worker)));
+                        return Err(Refusal::ClientLeft);
+                    }
+                    // These may be stray bytes of the previous response.
+                    Err(Refusal::Response(PeerError::Framing(FramingError::Syntax(_))))
+                        if is_kept && is_repeatable => {}
                     Err(refusal) => return Err(refusal),
                 },
             }
@@ -135,20 +147,26 @@ impl Outgoing<'_> {
         }
     }
 
+    /// Decides who may use the link after this response.
+    fn settle(&self, link: &mut Link, response: &ResponseHead) {
+        self.claim.settle(link, &self.session.client, response);
+        link.is_spent = self.head.version != Version::HTTP_2
+            && (self.route.settings.no_keepalive || reuse::may_leave_bytes(self.head, response));
+    }
+
     /// After `None`, choose again.
     async fn open(
         &self,
         dial: &mut Dial<'_>,
         lease: &Lease,
         key: Key,
-    ) -> Result<Option<Link>, Refusal> {
+    ) -> Result<Option<Box<Link>>, Refusal> {
         let Some(wire) = dial.connect(lease).await else {
             return Ok(None);
         };
         let worker = Arc::clone(&self.session.client.worker);
-        Ok(Some(
-            Link::new(wire, Arc::clone(lease.endpoint()), key, worker).await?,
-        ))
+        let link = Link::new(wire, Arc::clone(lease.endpoint()), key, worker).await?;
+        Ok(Some(Box::new(link)))
     }
 
     /// The route's time limit begins anew with each part of the request, so that a long upload does not count.

@@ -2,34 +2,39 @@
 //! watch its silence, and to decide how it closes.
 
 use std::{
+    future::{pending, poll_fn},
     io::{self, IoSlice},
-    pin::Pin,
+    mem::MaybeUninit,
+    pin::{Pin, pin},
     sync::{Arc, Mutex},
     task::{Context, Poll, ready},
     time::Duration,
 };
 
 use bytes::Bytes;
-use futures_util::future::OptionFuture;
+use futures_util::future::maybe_done;
 use rustix::net::{RecvFlags, recv};
 use tokio::{
     io::{AsyncRead, AsyncWrite, Interest, ReadBuf},
     net::TcpStream,
-    time::{Instant, sleep, timeout},
+    time::{Instant, sleep},
 };
 
-use super::{client::Client, lock, worker::Worker};
+use super::{client::Client, linger::linger, lock, worker::Worker};
 use crate::{
+    clock::CoarseInstant,
     connection::{Finding, Moved},
+    delayed_reset::DelayedReset,
     extension::Transport,
     port::{Endpoint, Lease, Presence},
     proxy::Addresses,
+    socket_buffers::ReceiveLimit,
 };
 
-/// How long a client may keep sending after the last response: several round trips on any network.
-pub(super) const LINGER: Duration = Duration::from_secs(2);
 /// Up to this length, a copy of a message's parts costs less than `writev` does.
 const JOINED_LEN: usize = 2048;
+/// The bytes that one read discards: a TLS record.
+const DISCARDED_LEN: usize = 16 * 1024;
 
 /// Any stream of bytes. With a single type, h2 is in the program only once.
 pub(super) type Stream = Box<dyn Duplex>;
@@ -50,27 +55,34 @@ struct State {
     /// The present user of a connection to an endpoint.
     user: Option<(Lease, Arc<Client>)>,
     put_back: Bytes,
-    active_at: Instant,
+    active_at: CoarseInstant,
+    /// Current only with `times_sends`.
     sent_at: Instant,
+    times_sends: bool,
     received: usize,
     has_answered: bool,
     is_half_closed: bool,
+    /// The kernel reports a reset only once. If a write or an inspection has taken it, a read finds an orderly end.
+    has_failed: bool,
+    receive_limit: ReceiveLimit,
 }
 
 impl Wire {
     /// The socket must have [`reset_when_closed`](crate::socket::reset_when_closed).
     pub(super) fn new(socket: Box<dyn Transport>) -> Self {
-        let now = Instant::now();
         Self(Arc::new(Mutex::new(State {
             socket,
             endpoint: None,
             user: None,
             put_back: Bytes::new(),
-            active_at: now,
-            sent_at: now,
+            active_at: CoarseInstant::now(),
+            sent_at: Instant::now(),
+            times_sends: false,
             received: 0,
             has_answered: false,
             is_half_closed: false,
+            has_failed: false,
+            receive_limit: ReceiveLimit::default(),
         })))
     }
 
@@ -126,6 +138,7 @@ impl Wire {
 
     /// Waits until nothing was sent for this long, from now on.
     pub(super) async fn until_nothing_is_sent(self, limit: Duration) {
+        lock(&self.0).times_sends = true;
         let mut left = limit;
         while !left.is_zero() {
             sleep(left).await;
@@ -152,34 +165,61 @@ impl Wire {
     /// reset, which could destroy an early response such as 413.
     pub(super) async fn linger(mut self) {
         self.close_in_order();
-        // The connection is over, whatever the result is.
-        let _ = timeout(LINGER, tokio::io::copy(&mut self, &mut tokio::io::sink())).await;
+        linger(|cx| {
+            let mut room = [MaybeUninit::uninit(); DISCARDED_LEN];
+            let mut room = ReadBuf::uninit(&mut room);
+            let read = ready!(Pin::new(&mut self).poll_read(cx, &mut room));
+            Poll::Ready(read.is_ok() && !room.filled().is_empty())
+        })
+        .await;
+    }
+
+    /// Whether the peer has reset the connection. Its earlier bytes can still be read.
+    pub(super) fn has_failed(&self) -> bool {
+        lock(&self.0).has_failed
+    }
+
+    /// Waits until `rest` has written its bytes to this wire, and the peer has taken them or has stopped reading.
+    pub(super) async fn until_delivered(&self, rest: impl Future<Output = ()>, worker: &Worker) {
+        let mut rest = pin!(maybe_done(rest));
+        let mut reset = DelayedReset::new(worker.shared.timeouts.unacknowledged);
+        poll_fn(|cx| {
+            let written = rest.as_mut().poll(cx);
+            reset.poll(cx, lock(&self.0).socket.socket(), written)
+        })
+        .await;
+    }
+
+    /// Waits until the wire's endpoint is no longer the primary; for a client, for ever.
+    pub(super) async fn until_fenced(&self) {
+        let endpoint = lock(&self.0).endpoint.clone();
+        match endpoint {
+            Some(endpoint) => endpoint.fence.until_raised().await,
+            None => pending().await,
+        }
     }
 
     fn inspect(&self, worker: &Worker) -> Finding {
-        let state = lock(&self.0);
-        let socket = state.socket.socket();
+        let mut state = lock(&self.0);
         // No read reports the error of a socket whose peer has already sent its FIN.
-        if !matches!(socket.take_error(), Ok(None)) {
+        if !matches!(state.socket.socket().take_error(), Ok(None)) {
+            state.has_failed = true;
             return Finding::Dead;
         }
+        let socket = state.socket.socket();
         let limit = worker.shared.timeouts.unacknowledged;
         let limit_ms = u64::try_from(limit.as_millis()).unwrap_or(u64::MAX);
         lock(&worker.tcp_info).inspect([socket].into_iter(), limit_ms)
     }
 }
 
-/// Waits until the peer of a wire is dead or fenced, or all wires together exceed a silence limit.
+/// Waits until the peer of a wire is dead or fenced, or all wires together exceed a silence limit. An endpoint's
+/// wire is the last one.
 pub(super) async fn until_lost(wires: &[&Wire], worker: &Worker) {
-    let endpoint = wires.iter().find_map(|wire| lock(&wire.0).endpoint.clone());
-    let fenced = OptionFuture::from(
-        endpoint
-            .as_ref()
-            .map(|endpoint| endpoint.fence.until_raised()),
-    );
+    let Some(last) = wires.last() else { return };
     tokio::select! {
         biased;
-        Some(()) = fenced => {}
+        () = last.until_fenced() => {}
         () = until_dead_or_silent(wires, worker) => {}
     }
 }
@@ -214,10 +254,10 @@ async fn until_dead_or_silent(wires: &[&Wire], worker: &Worker) {
 
 impl State {
     fn count(&mut self, sent: usize, received: usize) {
-        self.active_at = Instant::now();
+        self.active_at = CoarseInstant::now();
         self.received = self.received.saturating_add(received);
-        if sent > 0 {
-            self.sent_at = self.active_at;
+        if sent > 0 && self.times_sends {
+            self.sent_at = Instant::now();
         }
         if let Some((lease, client)) = &self.user {
             let moved = Moved {
@@ -252,6 +292,13 @@ impl AsyncRead for Wire {
         }
         read?;
         let received = room - buffer.remaining();
+        if received == 0 && room > 0 && state.has_failed {
+            return Poll::Ready(Err(io::ErrorKind::ConnectionReset.into()));
+        }
+        if state.receive_limit.is_due(received) {
+            let state = &mut *state;
+            state.receive_limit.apply(state.socket.socket());
+        }
         state.has_answered |= received > 0;
         let is_first_end = received == 0 && room > 0 && !state.is_half_closed;
         state.is_half_closed |= is_first_end;
@@ -286,7 +333,10 @@ impl AsyncWrite for Wire {
                 Some(joined) => socket.poll_write(cx, joined),
                 None => socket.poll_write_vectored(cx, slices),
             },
-        })?;
+        });
+        // A broken pipe means that an orderly end has really preceded the reset.
+        let sent = sent
+            .inspect_err(|error| state.has_failed |= error.kind() != io::ErrorKind::BrokenPipe)?;
         state.count(sent, 0);
         Poll::Ready(Ok(sent))
     }

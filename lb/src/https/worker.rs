@@ -43,13 +43,18 @@ impl Worker {
         let worker = Arc::new(Self {
             shared: Arc::clone(&https.shared),
             runtime: runtime.handle().clone(),
-            pool: Pool::new(Arc::clone(&https.shared), parting.clone()),
+            pool: Pool::new(
+                Arc::clone(&https.shared),
+                &parting,
+                Arc::clone(&https.starvation),
+            ),
             parting,
             tcp_info: Mutex::default(),
             recent: https.shared.recent.for_thread(),
             over_budget: Notify::new(),
             clients: Mutex::default(),
         });
+        https.starvation.add_worker(&worker);
         let (own, ended) = (Arc::clone(&worker), https.ended.clone());
         let running = https.shared.tasks.token();
         let thread = std::thread::Builder::new().name(format!("https-{number}"));
