@@ -1,5 +1,6 @@
 //! Ports that end TLS. This file has the set-up.
 
+mod clients;
 mod endpoints;
 mod framing;
 mod guards;
@@ -11,6 +12,8 @@ mod outliers;
 mod primary;
 mod protocols;
 mod requests;
+mod resets;
+mod reuse;
 mod routes;
 mod servers;
 mod sessions;

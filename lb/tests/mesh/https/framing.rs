@@ -28,10 +28,12 @@ async fn pipelined_requests_are_answered_in_order_up_to_an_ambiguous_one() {
     let mut site = Site::start().await;
     let ambiguous = "PUT / HTTP/1.1\r\nHost: a.test\r\nContent-Length: 9\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n\r\n";
     let (mut near, mut far, _) = site
-        .begin(&[&GET.replace("GET", "HEAD"), GET, ambiguous, GET].concat())
+        .begin(&[&GET.replace("GET", "HEAD"), GET, GET, ambiguous, GET].concat())
         .await;
     send(&mut far, OK.trim_end_matches("ok")).await;
     assert_has(&head(&mut near).await, "Content-Length: 2");
+    let (mut far, _) = site.request().await;
+    answer(&mut far, &mut near).await;
     assert_has(&head(&mut far).await, "GET");
     answer(&mut far, &mut near).await;
     through(&mut far, "\n0\r\n\r\n").await.unwrap();
@@ -52,7 +54,7 @@ async fn a_client_gets_the_framing_and_the_trailers_that_it_knows() {
     for (start, expected) in [
         (
             "1.1\r\nConnection: close\r\nTE: trailers",
-            "2\r\nok\r\n0\r\nA: 1\r\n\r\n",
+            "2\r\nok\r\n0\r\na: 1\r\n\r\n",
         ),
         ("1.1\r\nConnection: close", "2\r\nok\r\n0\r\n\r\n"),
         ("1.0\r\nConnection: keep-alive", "ok"),
