@@ -93,6 +93,7 @@ mod health;
 mod host;
 #[cfg(target_os = "linux")]
 mod https;
+mod key_hasher;
 #[cfg(target_os = "linux")]
 pub mod metrics;
 pub mod network;

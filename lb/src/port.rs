@@ -115,7 +115,7 @@ impl Port {
                 opens_on_request: false,
                 rotation: Rotation::new(random()),
                 endpoints: Vec::new(),
-                tracked: HashMap::new(),
+                tracked: HashMap::default(),
                 gap: Gap::default(),
                 groups: None,
                 outliers: Outliers::new(),

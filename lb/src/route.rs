@@ -26,17 +26,18 @@
 
 mod path;
 
-use std::{borrow::Cow, collections::HashMap};
+use std::borrow::Cow;
 
 pub(crate) use self::path::is_prefix;
 #[cfg(target_os = "linux")]
 pub(crate) use self::path::{resolve, strip};
+use crate::key_hasher::TableMap;
 
 /// Values by host name and prefix.
 pub(crate) struct Routes<T> {
-    exact: HashMap<String, Prefixes<T>>,
+    exact: TableMap<String, Prefixes<T>>,
     /// By the name without `*.`.
-    wildcards: HashMap<String, Prefixes<T>>,
+    wildcards: TableMap<String, Prefixes<T>>,
     nameless: Prefixes<T>,
 }
 
@@ -134,8 +135,8 @@ impl<T> Prefixes<T> {
 impl<T> Default for Routes<T> {
     fn default() -> Self {
         Self {
-            exact: HashMap::new(),
-            wildcards: HashMap::new(),
+            exact: TableMap::default(),
+            wildcards: TableMap::default(),
             nameless: Prefixes::default(),
         }
     }

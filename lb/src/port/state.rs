@@ -1,6 +1,6 @@
 //! The state of a port behind its lock: the rotation, and the condition of each endpoint.
 
-use std::{collections::HashMap, sync::Arc};
+use std::sync::Arc;
 
 use super::{endpoint::Endpoint, outliers::Outliers, split::Groups, wait::Gap};
 use crate::{
@@ -8,6 +8,7 @@ use crate::{
     event::{Event, Hub},
     health::Health,
     host::{Host, REASON as HOST_LOST},
+    key_hasher::TableMap,
     proxy,
     random::random,
     select::{Candidate, EndpointKey, Rotation, hash},
@@ -24,7 +25,7 @@ pub(super) struct Choice {
     pub(super) rotation: Rotation,
     /// In the order of the table.
     pub(super) endpoints: Vec<EndpointKey>,
-    pub(super) tracked: HashMap<EndpointKey, Tracked>,
+    pub(super) tracked: TableMap<EndpointKey, Tracked>,
     pub(super) gap: Gap,
     /// Present while the traffic is divided between two versions.
     pub(super) groups: Option<Groups>,

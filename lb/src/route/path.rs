@@ -48,9 +48,10 @@ pub(crate) fn strip<'a>(path: &'a str, prefix: &str) -> &'a str {
 
 /// Decodes the characters that a prefix can have.
 pub(super) fn decode(path: &str) -> Cow<'_, str> {
-    let Some((first, rest)) = path.split_once('%') else {
+    let Some(at) = path.bytes().position(|byte| byte == b'%') else {
         return Cow::Borrowed(path);
     };
+    let (first, rest) = (&path[..at], &path[at + 1..]);
     let mut decoded = first.to_owned();
     for part in rest.split('%') {
         // A sign, which the parser accepts, leaves only one digit and so no plain character.
