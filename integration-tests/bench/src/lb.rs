@@ -5,6 +5,7 @@ mod calls;
 mod cell;
 mod configuration;
 mod contender;
+mod distant;
 mod idle;
 mod killed;
 mod measure;
@@ -16,7 +17,7 @@ use crate::{
     report::Subject,
     session::{Comparison, Session},
     table::Sample,
-    testbed::Testbed,
+    testbed::{Testbed, set_congestion_control},
 };
 use cell::Cell;
 use contender::Contender;
@@ -37,6 +38,10 @@ const RATIOS: [(Contender, Contender); 5] = [
 ];
 
 pub(crate) fn measure(session: &mut Session) -> Result<()> {
+    session.uses(format!(
+        "the congestion control {}",
+        crate::testbed::CONGESTION_CONTROL
+    ));
     ensure!(
         std::thread::available_parallelism()?.get() >= 2,
         "the layouts X and F need two processors"
@@ -80,6 +85,12 @@ pub(crate) fn measure(session: &mut Session) -> Result<()> {
         idle::CELL,
         idle::measure,
     )?;
+    let table = few(
+        distant::TABLE,
+        distant::ABOUT,
+        &[Contender::Swarmlet, Contender::Nginx],
+    );
+    bench.compare(&table, distant::CELL, distant::measure)?;
     let table = few(crate::killed::TABLE, killed::ABOUT, &[Contender::Swarmlet]);
     bench.compare(&table, killed::CELL, killed::measure)?;
     for cell in calls::cells() {
@@ -113,6 +124,10 @@ impl Bench<'_> {
     ) -> Result<()> {
         let window_ms = self.session.window_ms();
         self.session.compare(comparison, |contender| {
+            set_congestion_control(
+                self.testbed.balancer().holder(),
+                cell.workload.congestion_control(),
+            )?;
             self.turns = self
                 .turns
                 .checked_add(1)

@@ -12,7 +12,7 @@ use crate::{
     nodes, peers,
     report::Subject,
     session::{Comparison, Session},
-    testbed::forget_closed_connections,
+    testbed::tune_network,
     way::{Ways, Workload},
 };
 
@@ -65,12 +65,16 @@ impl fmt::Display for Row {
 }
 
 pub(crate) fn measure(session: &mut Session) -> Result<()> {
+    session.uses(format!(
+        "the congestion control {}",
+        crate::testbed::CONGESTION_CONTROL
+    ));
     session.uses(peers::haproxy_version()?);
     let hosts = Hosts::start(2, &nodes::traffic_image()?)?;
     session.uses(peers::engine_version(&hosts[0])?);
     nodes::form(&[&hosts[0], &hosts[1]], "worker")?;
     for namespace in [hosts[0].namespace(), hosts[1].namespace(), hosts.client()] {
-        forget_closed_connections(namespace.holder())?;
+        tune_network(namespace.holder())?;
     }
     let servers = ways::Servers::start(&hosts)?;
     let window_ms = session.window_ms();

@@ -77,6 +77,10 @@ impl fmt::Display for Row {
 }
 
 pub(crate) fn measure(session: &mut Session) -> Result<()> {
+    session.uses(format!(
+        "the congestion control {}",
+        crate::testbed::CONGESTION_CONTROL
+    ));
     let count = 2 + u8::from(session.selects(crowd::TABLE));
     let hosts = Hosts::start(count, &nodes::traffic_image()?)?;
     session.uses(peers::engine_version(&hosts[0])?);

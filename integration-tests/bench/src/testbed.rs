@@ -41,7 +41,7 @@ impl Testbed {
         let namespace = |name: &str| {
             let namespace = run.namespace(name)?;
             shell(&namespace, TUNING)?;
-            forget_closed_connections(namespace.holder())?;
+            tune_network(namespace.holder())?;
             Ok::<_, anyhow::Error>(namespace)
         };
         let (client, middle, server) = (
@@ -129,9 +129,24 @@ const TUNING: &str = "echo 10000 65535 >/proc/sys/net/ipv4/ip_local_port_range \
     && echo 65535 >/proc/sys/net/core/somaxconn \
     && echo 65535 >/proc/sys/net/ipv4/tcp_max_syn_backlog";
 
-/// Makes the network of a process forget closed connections soon. A benchmark would otherwise run out of ports in
-/// TIME_WAIT, and of entries for address translation.
-pub(crate) fn forget_closed_connections(process: Pid) -> Result<()> {
+/// The congestion control of all benchmarks. It has no pacing, like CUBIC, the default of most distributions. Unlike
+/// CUBIC, every namespace may choose it.
+pub(crate) const CONGESTION_CONTROL: &str = "reno";
+
+/// Sets the congestion control of new connections in the network of a process.
+pub(crate) fn set_congestion_control(process: Pid, name: &str) -> Result<()> {
+    let script = format!("echo {name} >/proc/sys/net/ipv4/tcp_congestion_control");
+    output(enter(process).args(["sh", "-c", &script]))
+        .with_context(|| {
+            format!("cannot choose {name}: add it to net.ipv4.tcp_allowed_congestion_control")
+        })
+        .map(drop)
+}
+
+/// Gives the network of a process the [`CONGESTION_CONTROL`], and makes it forget closed connections soon. A benchmark
+/// would otherwise run out of ports in TIME_WAIT, and of entries for address translation.
+pub(crate) fn tune_network(process: Pid) -> Result<()> {
+    set_congestion_control(process, CONGESTION_CONTROL)?;
     let script = "echo 2000 >/proc/sys/net/ipv4/tcp_max_tw_buckets && \
         for timeout in time_wait close fin_wait close_wait last_ack; do \
         file=/proc/sys/net/netfilter/nf_conntrack_tcp_timeout_$timeout; \
@@ -145,7 +160,7 @@ pub(crate) fn use_all_ports(process: Pid) -> Result<()> {
     output(enter(process).args(["sh", "-c", script])).map(drop)
 }
 
-fn shell(namespace: &Namespace, script: &str) -> Result<()> {
+pub(crate) fn shell(namespace: &Namespace, script: &str) -> Result<()> {
     namespace
         .run("sh", &["-c", script])?
         .success()

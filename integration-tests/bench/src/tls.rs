@@ -23,6 +23,10 @@ pub(crate) const SUBJECT: Subject = Subject {
 };
 
 pub(crate) fn measure(session: &mut Session) -> Result<()> {
+    session.uses(format!(
+        "the congestion control {}",
+        crate::testbed::CONGESTION_CONTROL
+    ));
     if let Some(version) = peers::baseline_version()? {
         session.uses(version);
     }

@@ -1,6 +1,6 @@
 //! The measurements: workloads, and the processors for the processes.
 
-use crate::testbed::Route;
+use crate::testbed::{CONGESTION_CONTROL, Route};
 
 /// What the client does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -15,6 +15,8 @@ pub(crate) enum Workload {
     Keep,
     /// Eight downloads.
     Bulk,
+    /// Eight downloads whose senders pace their packets with BBR.
+    PacedBulk,
     /// 1000 small requests a second during four downloads.
     Mixed,
 }
@@ -61,6 +63,7 @@ pub(crate) fn all() -> Vec<Cell> {
         server_closes,
         Workload::Keep,
         Workload::Bulk,
+        Workload::PacedBulk,
         Workload::Mixed,
     ] {
         cells.extend([Layout::S, Layout::X, Layout::F].map(|layout| on_loopback(workload, layout)));
@@ -98,6 +101,7 @@ impl Cell {
             } => "One connection per request, 32 at a time; the client closes first.",
             Workload::Keep => "Messages of 100 bytes in both directions on 64 connections.",
             Workload::Bulk => "Eight downloads.",
+            Workload::PacedBulk => "Eight downloads with the congestion control BBR.",
             Workload::Mixed => "1000 requests per second on 16 connections, during four downloads.",
         };
         let layout = match self.layout {
@@ -142,12 +146,21 @@ impl Workload {
             Self::Short { .. } => "short",
             Self::Keep => "requests",
             Self::Bulk => "bulk",
+            Self::PacedBulk => "BBR",
             Self::Mixed => "mixed",
+        }
+    }
+
+    pub(crate) fn congestion_control(self) -> &'static str {
+        if self == Self::PacedBulk {
+            "bbr"
+        } else {
+            CONGESTION_CONTROL
         }
     }
 
     /// Whether the workload moves bulk data, for which balancers have special settings.
     pub(crate) fn has_bulk(self) -> bool {
-        matches!(self, Self::Bulk | Self::Mixed)
+        matches!(self, Self::Bulk | Self::PacedBulk | Self::Mixed)
     }
 }

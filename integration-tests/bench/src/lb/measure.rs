@@ -178,7 +178,7 @@ pub(crate) fn work(setup: &Setup<'_>, contender: Contender, servers: &Servers) -
         } => (&[(small, "short --client-closes --connections 32")], 1),
         Workload::Short { .. } => (&[(small, "short --connections 32")], 1),
         Workload::Keep => (&[(small, "keep --connections 64")], 1),
-        Workload::Bulk => (&[(bulk, "bulk --connections 8")], 1),
+        Workload::Bulk | Workload::PacedBulk => (&[(bulk, "bulk --connections 8")], 1),
         Workload::Mixed => (
             &[
                 (small, "paced --rate 1000 --connections 16"),
@@ -247,7 +247,7 @@ impl Outcome {
         if !workload.has_bulk() {
             sample.push((Figure::Compared("requests/s"), small.number("per_second")?));
         }
-        if workload != Workload::Bulk {
+        if !matches!(workload, Workload::Bulk | Workload::PacedBulk) {
             let figure = if workload == Workload::Mixed {
                 Figure::Compared
             } else {

@@ -10,7 +10,7 @@ use super::Row;
 use crate::{
     nodes::{self, LIMIT, SERVER_PORT},
     peers,
-    testbed::forget_closed_connections,
+    testbed::tune_network,
     way::Way,
 };
 
@@ -49,10 +49,9 @@ impl<'a> Servers<'a> {
             worker,
             &format!("{run} --publish {DIRECT}:{SERVER_PORT} traffic"),
         )?;
-        forget_closed_connections(nodes::process(worker, PLAIN)?)?;
-        forget_closed_connections(nodes::task(worker, "proxy")?)?;
-        let kernel =
-            kernel.and_then(|()| forget_closed_connections(nodes::task(worker, "kernel")?));
+        tune_network(nodes::process(worker, PLAIN)?)?;
+        tune_network(nodes::task(worker, "proxy")?)?;
+        let kernel = kernel.and_then(|()| tune_network(nodes::task(worker, "kernel")?));
         Ok(Self {
             hosts,
             kernel: kernel.map_err(|error| format!("{error:#}")),

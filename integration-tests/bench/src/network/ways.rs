@@ -10,7 +10,7 @@ use crate::{
     client::enter,
     nodes::{self, LIMIT, SERVER_PORT},
     peers,
-    testbed::{forget_closed_connections, use_all_ports},
+    testbed::{tune_network, use_all_ports},
     way::Way,
 };
 
@@ -50,7 +50,7 @@ impl<'a> Networks<'a> {
         let hosts = [&hosts[0], &hosts[1]];
         nodes::form(&hosts, "worker")?;
         for host in hosts {
-            forget_closed_connections(host.namespace().holder())?;
+            tune_network(host.namespace().holder())?;
         }
         // One after the other: Docker Swarm can time out while its engine creates other networks.
         Ok(Self {
@@ -158,10 +158,7 @@ fn overlay(hosts: [&Host; 2]) -> Result<Network> {
 /// Prepares containers for many short connections, and returns the first one, which is the client's.
 fn prepare(containers: impl Iterator<Item = Result<Pid>>) -> Result<Pid> {
     let containers = containers.collect::<Result<Vec<_>>>()?;
-    containers
-        .iter()
-        .copied()
-        .try_for_each(forget_closed_connections)?;
+    containers.iter().copied().try_for_each(tune_network)?;
     use_all_ports(containers[0])?;
     Ok(containers[0])
 }
