@@ -14,8 +14,9 @@ const MAX_UNSENT: u32 = 128 * 1024;
 /// The receive buffer for a peer on another machine. 200 Mbit/s with a round trip of 50 ms need a window of 1.2 MiB, and
 /// the kernel keeps a part of the buffer for its own data.
 const REMOTE_BUFFER_LEN: usize = 2 * 1024 * 1024;
-/// The receive buffer for a peer on this machine: the largest that every kernel allows by default.
-const LOCAL_BUFFER_LEN: usize = 416 * 1024;
+/// The receive buffer for a peer on this machine. A connection through the relay has this, a remote buffer, two queues of
+/// unsent bytes and a pipe on one host, and all of them must fit into 3 MiB.
+const LOCAL_BUFFER_LEN: usize = 320 * 1024;
 /// A receive buffer is checked after this many KiB. The kernel enlarges it only while the process reads.
 const CHECK_AFTER_KIB: u8 = 128;
 

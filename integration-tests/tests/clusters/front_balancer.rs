@@ -6,9 +6,9 @@ use std::fs;
 use std::process::{Child, Stdio};
 
 use anyhow::{Result, ensure};
-use swarmlet_integration_tests::wait_until;
+use swarmlet_integration_tests::{Image, wait_until};
 
-use crate::cluster::{Cluster, SOON, json_lines};
+use crate::cluster::{Cluster, SOON, json_lines, script};
 use crate::kernel_path::all_use;
 
 const TCP_FRONT: u16 = 8001;
@@ -150,36 +150,37 @@ fn all_ten_containers_work_behind_haproxy_in_both_modes() -> Result<()> {
 }
 
 #[test]
-fn the_first_connections_on_the_kernel_path_reach_different_containers() -> Result<()> {
+fn the_first_connections_on_the_kernel_path_and_to_a_service_address_reach_different_containers()
+-> Result<()> {
     let cluster = Cluster::start(1)?;
-    cluster.swarmlet(&[
-        "service",
-        "create",
-        "--name",
-        "ng",
-        "-p",
-        "80:80,forward=kernel",
-        "whoami",
-    ])?;
+    cluster.hosts.import(&Image::nginx()?)?;
+    script(
+        &cluster.hosts[0],
+        "s network create inner
+        s service create -q --name ng --network inner -p 80:80,forward=kernel whoami
+        s service create -q --name client --network inner --mode global nginx busybox sleep 600",
+    )?;
+    let from_container = "docker exec $(docker ps -q -f name=client) busybox wget -qO- http://ng/";
     for replicas in [10, 3, 4] {
         cluster.swarmlet(&["service", "scale", &format!("ng={replicas}")])?;
         until_listed(&cluster, replicas)?;
         all_use(&cluster, "ng", "kernel")?;
-        let mut names = BTreeSet::new();
+        let (mut published, mut inner) = (BTreeSet::new(), BTreeSet::new());
+        let name = |page: String| page.lines().next().map(str::to_owned);
         for host in cluster.hosts.iter() {
             let url = format!("http://{}/", host.address());
-            names.insert(
-                cluster
-                    .hosts
-                    .client()
-                    .run("curl", &["-fsS", "-m", "10", &url])?
-                    .success()?
-                    .lines()
-                    .next()
-                    .map(str::to_owned),
-            );
+            let page = cluster
+                .hosts
+                .client()
+                .run("curl", &["-fsS", "-m", "10", &url])?;
+            published.insert(name(page.success()?));
+            inner.insert(name(script(host, from_container)?));
         }
-        assert_eq!(names.len(), 3, "{replicas} replicas");
+        assert_eq!(
+            [published.len(), inner.len()],
+            [3, 3],
+            "{replicas} replicas"
+        );
     }
     Ok(())
 }

@@ -294,3 +294,19 @@ fn each_port_has_an_address_of_its_own() {
     });
     assert_eq!(lines(&world), ["80 ng 10.0.0.1:4", "8080 ng 10.0.0.1:3"]);
 }
+
+#[test]
+fn a_node_that_is_down_has_no_place_on_the_ring() {
+    let mut world = World::new(4);
+    world.node_is(2, NodeState::Down);
+    let table = derive(&world.state);
+    let starts = [1, 2, 3, 4].map(|number| table.ring_start(&node_id(number)));
+    let mut ranks = Vec::from_iter(
+        starts
+            .iter()
+            .flatten()
+            .map(|start| (start.rank, start.nodes)),
+    );
+    ranks.sort_unstable();
+    assert_eq!((starts[1], ranks), (None, vec![(0, 3), (1, 3), (2, 3)]));
+}
