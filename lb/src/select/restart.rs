@@ -28,9 +28,11 @@ impl Rotation {
         credits: &[(EndpointKey, i64)],
     ) {
         let round_len = round_len(before.iter().map(|&(_, weight)| weight));
+        let ready = self.members.iter().filter(|member| member.is_ready());
+        let turns = std::mem::take(&mut self.turns);
         if !self
             .restarts
-            .admit(std::mem::take(&mut self.turns), round_len)
+            .admit(turns, round_len, ready.map(|member| member.key.0))
         {
             return self.restore_credits(credits);
         }

@@ -107,6 +107,19 @@ fn nodes_are_evenly_spaced_after_each_change_whatever_each_has_seen_before() {
 }
 
 #[test]
+fn nodes_stay_evenly_spaced_over_many_updates_with_few_connections() {
+    let mut nodes = three_nodes();
+    for first in 0..200 {
+        let table = Vec::from_iter((first..first + 3).map(ready));
+        let chosen = nodes.each_mut().map(|rotation| {
+            rotation.update(&table);
+            turns(rotation, 1)[0]
+        });
+        assert_eq!(chosen, [first, first + 1, first + 2]);
+    }
+}
+
+#[test]
 fn nodes_spread_over_the_heaviest_endpoints() {
     let table = [(1, 1), (2, 1), (3, 1), (4, 90), (5, 90), (6, 90)]
         .map(|(key, weight)| weighted(key, weight));

@@ -4,10 +4,14 @@
 //! endpoint, all these connections would reach it. So the nodes begin at evenly spaced places, again after each change
 //! of the endpoints.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
-/// Restarts may cut rounds short for this many rounds' turns in a row. A rolling update with few clients stays below it.
+/// Restarts may pass an endpoint over for this many rounds' turns, or for [`MIN_CUT_TURNS`] if that is more. A rolling
+/// update behind kept connections stays below both.
 const MAX_CUT_ROUNDS: u64 = 2;
+const MIN_CUT_TURNS: u64 = 32;
 
 /// A node's rank among the nodes that balance.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -19,10 +23,10 @@ pub struct RingStart {
 }
 
 /// Keeps frequent restarts from starving the endpoints that are far from a node's start.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct RingRestarts {
-    /// The turns since the last complete round.
-    cut_turns: u64,
+    /// For each endpoint, the turns since the last complete round, or since it has joined the ring.
+    cut_turns: BTreeMap<u64, u64>,
 }
 
 impl RingStart {
@@ -37,14 +41,23 @@ impl RingStart {
 
 impl RingRestarts {
     /// Whether a changed ring begins at the node's start. Otherwise it must continue after its last turn. The earlier
-    /// ring has given `turns` turns, and a round of it had `round_len`.
-    pub fn admit(&mut self, turns: u64, round_len: u64) -> bool {
-        if turns >= round_len {
-            self.cut_turns = 0;
-            return true;
-        }
-        self.cut_turns = self.cut_turns.saturating_add(turns);
-        self.cut_turns < MAX_CUT_ROUNDS.saturating_mul(round_len)
+    /// ring has given `turns` turns, and a round of it had `round_len`. `endpoints` identifies those of the new ring.
+    pub fn admit(
+        &mut self,
+        turns: u64,
+        round_len: u64,
+        endpoints: impl Iterator<Item = u64>,
+    ) -> bool {
+        let before = std::mem::take(&mut self.cut_turns);
+        let cut_turns = |endpoint: u64| match before.get(&endpoint) {
+            Some(earlier) if turns < round_len => earlier.saturating_add(turns),
+            _ => 0,
+        };
+        self.cut_turns = endpoints
+            .map(|endpoint| (endpoint, cut_turns(endpoint)))
+            .collect();
+        let limit = MAX_CUT_ROUNDS.saturating_mul(round_len).max(MIN_CUT_TURNS);
+        self.cut_turns.values().all(|turns| *turns < limit)
     }
 }
 
@@ -67,10 +80,17 @@ mod tests {
     #[test]
     fn restarts_pause_until_a_round_is_complete() {
         let mut restarts = RingRestarts::default();
-        let admitted = [2, 0, 0, 2, 2, 0, 1, 3, 2].map(|turns| restarts.admit(turns, 3));
+        let admitted =
+            [0, 19, 0, 19, 2, 0, 1, 20, 19].map(|turns| restarts.admit(turns, 20, 0..20));
         assert_eq!(
             admitted,
             [true, true, true, true, false, false, false, true, true]
         );
+    }
+
+    #[test]
+    fn updates_restart_for_ever_because_no_endpoint_stays() {
+        let mut restarts = RingRestarts::default();
+        assert!((0..1_000).all(|first| restarts.admit(2, 10, first..first + 10)));
     }
 }

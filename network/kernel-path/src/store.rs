@@ -176,8 +176,16 @@ impl Store {
             let position = self.cursors.live().get(cursor)?.unwrap_or(0);
             let turns = position.wrapping_sub(round.began_at);
             let round_len = earlier.map_or(0, |earlier| earlier.turns.into());
+            let turn_key = |index| TurnKey {
+                schedule: front.schedule,
+                index,
+            };
+            let targets = tables
+                .turns
+                .range(turn_key(0)..=turn_key(u64::MAX))
+                .map(|(_, turn)| turn.target);
             // The same position in schedules that alternate could always be the same few targets.
-            round.began_at = if round.restarts.admit(turns, round_len) {
+            round.began_at = if round.restarts.admit(turns, round_len, targets) {
                 0
             } else {
                 RandomState::new().hash_one(cursor) >> 1

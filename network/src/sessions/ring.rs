@@ -25,7 +25,10 @@ impl Ring {
         let addresses = || tasks.iter().map(|task| task.address);
         if !addresses().eq(self.members.iter().copied()) {
             let turns = std::mem::take(&mut self.turns);
-            let may_restart = self.restarts.admit(turns, self.members.len() as u64);
+            let endpoints = addresses().map(|address| address.to_bits().into());
+            let may_restart = self
+                .restarts
+                .admit(turns, self.members.len() as u64, endpoints);
             self.next = match start.filter(|_| may_restart) {
                 Some(start) => start.position(tasks.len()),
                 None => self.successor(tasks),
@@ -78,10 +81,10 @@ mod tests {
     #[test]
     fn a_task_that_comes_and_goes_starves_no_other() {
         let tables: [&[u8]; 2] = [&[1, 2, 3, 4], &[1, 9, 2, 3, 4]];
-        let chosen = turns(0, &tables.repeat(50));
+        let chosen = turns(0, &tables.repeat(100));
         for task in 1..=4 {
             assert!(
-                chosen.iter().filter(|last| **last == task).count() >= 15,
+                chosen.iter().filter(|last| **last == task).count() >= 30,
                 "{chosen:?}"
             );
         }
