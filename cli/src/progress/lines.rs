@@ -31,7 +31,10 @@ pub(super) fn screen(layout: Layout, reports: &[Report]) -> Vec<String> {
 /// How to shorten the present waits next time.
 pub(super) fn advice(layout: Layout, reports: &[Report]) -> impl Iterator<Item = String> {
     let all = reports.iter().map(|report| &report.progress);
-    all.filter_map(move |progress| Some(named(layout, progress, progress.advice.clone()?)))
+    all.flat_map(move |progress| {
+        let lines = progress.advice.iter().flat_map(|advice| advice.lines());
+        lines.map(move |line| named(layout, progress, line.to_owned()))
+    })
 }
 
 /// What the first open verdicts wait for, and for how long. Services that only wait for others are left out.

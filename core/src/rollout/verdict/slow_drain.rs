@@ -8,7 +8,7 @@ use crate::state::State;
 /// Most requests have ended by then.
 const SLOW_DRAIN: Duration = Duration::from_secs(3);
 
-/// [`Progress::advice`](super::Progress::advice). A terminal cuts it after one line.
+/// [`Progress::advice`](super::Progress::advice). A terminal cuts long lines, so it has two.
 pub(super) fn advice(state: &State, service: &Service, now: Timestamp) -> Option<String> {
     let is_plain = |port: &&PortSpec| {
         (port.mode, port.protocol) == (PortMode::Ingress, Protocol::Tcp)
@@ -22,6 +22,9 @@ pub(super) fn advice(state: &State, service: &Service, now: Timestamp) -> Option
     let port = service.spec.ports.iter().find(is_plain)?.published;
     let is_waiting = state.tasks_of(&service.id).any(is_slow);
     is_waiting.then(|| {
-        format!("drains wait for idle connections of port {port}: for HTTP, add path=/ (x-path: /)")
+        format!(
+            "port {port} is plain TCP, so each drain also waits for idle connections\n\
+             if it serves HTTP, publish it with path=/ (in Compose: x-path: /)"
+        )
     })
 }

@@ -427,8 +427,8 @@ fn a_long_drain_on_a_plain_port_names_the_route_as_its_cure() {
         }
         assert_eq!(waiting.report().progress.advice, None);
         waiting.world.pass(Duration::from_secs(3));
-        let advice =
-            "drains wait for idle connections of port 8102: for HTTP, add path=/ (x-path: /)";
+        let advice = "port 8102 is plain TCP, so each drain also waits for idle connections\n\
+            if it serves HTTP, publish it with path=/ (in Compose: x-path: /)";
         assert_eq!(
             waiting.report().progress.advice.as_deref(),
             is_named.then_some(advice)
