@@ -12,13 +12,15 @@ use socket2::SockRef;
 /// Enough for a millisecond at 1 Gbit/s, in which the process can add more.
 const MAX_UNSENT: u32 = 128 * 1024;
 /// The receive buffer for a peer on another machine. 200 Mbit/s with a round trip of 50 ms need a window of 1.2 MiB, and
-/// the kernel keeps a part of the buffer for its own data.
-const REMOTE_BUFFER_LEN: usize = 2 * 1024 * 1024;
+/// the kernel may keep half of the buffer for its own data.
+const REMOTE_BUFFER_LEN: usize = 2500 * 1024;
 /// The receive buffer for a peer on this machine. A connection through the relay has this, a remote buffer, two queues of
 /// unsent bytes and a pipe on one host, and all of them must fit into 3 MiB.
-const LOCAL_BUFFER_LEN: usize = 320 * 1024;
+const LOCAL_BUFFER_LEN: usize = 256 * 1024;
 /// A receive buffer is checked after this many KiB. The kernel enlarges it only while the process reads.
 const CHECK_AFTER_KIB: u8 = 128;
+/// A receive buffer of this size is checked after every read, because one more step of growth may pass the limit.
+const NEAR_LIMIT_LEN: usize = 512 * 1024;
 
 /// The value of `net.core.rmem_max` that [`ReceiveLimit`] needs. The kernel doubles what a process asks for.
 pub const NEEDED_RMEM_MAX: usize = REMOTE_BUFFER_LEN / 2;
@@ -59,14 +61,15 @@ impl ReceiveLimit {
         self.unchecked_kib == CHECK_AFTER_KIB
     }
 
-    /// Fixes the buffer if its next growth could pass the limit.
+    /// Fixes the buffer once it has reached the limit. The window of a fixed buffer stops growing, so fixing it earlier
+    /// would keep a distant peer at a small window.
     pub fn apply(&mut self, socket: impl AsFd) {
-        if sockopt::socket_recv_buffer_size(&socket).is_ok_and(|len| len < REMOTE_BUFFER_LEN / 2) {
-            self.unchecked_kib = 0;
-            return;
-        }
-        self.unchecked_kib = u8::MAX;
-        if *IS_ALLOWED {
+        self.unchecked_kib = match sockopt::socket_recv_buffer_size(&socket) {
+            Ok(..NEAR_LIMIT_LEN) => 0,
+            Ok(NEAR_LIMIT_LEN..REMOTE_BUFFER_LEN) => CHECK_AFTER_KIB,
+            _ => u8::MAX,
+        };
+        if self.unchecked_kib == u8::MAX && *IS_ALLOWED {
             // A failure costs only memory.
             let _ = sockopt::set_socket_recv_buffer_size(&socket, NEEDED_RMEM_MAX);
         }
@@ -108,6 +111,12 @@ mod tests {
         );
         limit.apply(&socket);
         assert!(!limit.is_due(1) && limit.is_due(usize::from(u16::MAX) << 8));
+        // A buffer below the limit is left to grow.
+        sockopt::set_socket_recv_buffer_size(&socket, REMOTE_BUFFER_LEN / 3).unwrap();
+        let len = sockopt::socket_recv_buffer_size(&socket).unwrap();
+        limit.apply(&socket);
+        assert_eq!(sockopt::socket_recv_buffer_size(&socket).unwrap(), len);
+        assert_eq!(limit.is_due(1), len >= NEAR_LIMIT_LEN);
         sockopt::set_socket_recv_buffer_size(&socket, 4 * REMOTE_BUFFER_LEN).unwrap();
         limit.apply(&socket);
         assert!(sockopt::socket_recv_buffer_size(&socket).unwrap() <= REMOTE_BUFFER_LEN);
