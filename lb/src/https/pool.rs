@@ -46,7 +46,7 @@ pub(super) struct Link {
     pub(super) wire: Wire,
     /// It was opened because the endpoint may not keep connections open. One such connection is kept to find that out.
     pub(super) is_trial: bool,
-    /// It must not serve another client's request.
+    /// It does not return to the pool: the endpoint may have left bytes on it, or the route has `no-keepalive`.
     pub(super) is_spent: bool,
     /// When its latest request was sent.
     pub(super) sent_at: std::time::Instant,

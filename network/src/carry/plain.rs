@@ -94,7 +94,7 @@ struct Direction {
     quota: Quota,
     must_shut_down: bool,
     has_ended: bool,
-    /// Its end is no orderly one.
+    /// The sender was reset, so the receiver gets a reset after the last byte, and no FIN.
     has_sender_failed: bool,
 }
 
