@@ -9,6 +9,9 @@ use crate::state::State;
 const SLOW_DRAIN: Duration = Duration::from_secs(3);
 
 /// [`Progress::advice`](super::Progress::advice). A terminal cuts long lines, so it has two.
+///
+/// The leader does not know which port holds the connections; it may be one that has become a route since. So no port is
+/// named as the cause.
 pub(super) fn advice(state: &State, service: &Service, now: Timestamp) -> Option<String> {
     let is_plain = |port: &&PortSpec| {
         (port.mode, port.protocol) == (PortMode::Ingress, Protocol::Tcp)
@@ -19,12 +22,16 @@ pub(super) fn advice(state: &State, service: &Service, now: Timestamp) -> Option
         let since = task.draining.map(|draining| now.since(draining.since));
         task.is_live() && task.desired <= TaskState::Running && since >= Some(SLOW_DRAIN)
     };
-    let port = service.spec.ports.iter().find(is_plain)?.published;
-    let is_waiting = state.tasks_of(&service.id).any(is_slow);
-    is_waiting.then(|| {
+    if !state.tasks_of(&service.id).any(is_slow) {
+        return None;
+    }
+    let plain = service.spec.ports.iter().filter(is_plain);
+    let ports: Vec<_> = plain.map(|port| port.published.to_string()).collect();
+    (!ports.is_empty()).then(|| {
         format!(
-            "port {port} is plain TCP, so each drain also waits for idle connections\n\
-             if it serves HTTP, publish it with path=/ (in Compose: x-path: /)"
+            "a drain also waits for idle connections that were opened without a route\n\
+             if port {} serves HTTP, publish it with path=/ (in Compose: x-path: /)",
+            ports.join(" or ")
         )
     })
 }

@@ -409,10 +409,21 @@ fn a_task_that_moves_counts_until_its_successor_runs() {
 
 #[test]
 fn a_long_drain_on_a_plain_port_names_the_route_as_its_cure() {
-    for (route, is_named) in [(None, true), (Some(PortRoute::default()), false)] {
-        let mut port = ingress(8102, 80);
-        port.options.route = route;
-        let mut waiting = Waiting::converged(1, |spec| spec.ports = vec![port]);
+    let routed = |published| {
+        let mut port = ingress(published, 80);
+        port.options.route = Some(PortRoute::default());
+        port
+    };
+    let cases = [
+        (vec![routed(8102)], None),
+        (vec![routed(8102), ingress(8103, 80)], Some("8103")),
+        (
+            vec![ingress(8102, 80), ingress(8103, 80)],
+            Some("8102 or 8103"),
+        ),
+    ];
+    for (ports, named) in cases {
+        let mut waiting = Waiting::converged(1, |spec| spec.ports = ports);
         waiting.world.update(1, |spec| spec.task.force_update += 1);
         waiting.again(Aim::Update);
         for state in [TaskState::Ready, TaskState::Running] {
@@ -427,12 +438,13 @@ fn a_long_drain_on_a_plain_port_names_the_route_as_its_cure() {
         }
         assert_eq!(waiting.report().progress.advice, None);
         waiting.world.pass(Duration::from_secs(3));
-        let advice = "port 8102 is plain TCP, so each drain also waits for idle connections\n\
-            if it serves HTTP, publish it with path=/ (in Compose: x-path: /)";
-        assert_eq!(
-            waiting.report().progress.advice.as_deref(),
-            is_named.then_some(advice)
-        );
+        let advice = named.map(|ports| {
+            format!(
+                "a drain also waits for idle connections that were opened without a route\n\
+                 if port {ports} serves HTTP, publish it with path=/ (in Compose: x-path: /)"
+            )
+        });
+        assert_eq!(waiting.report().progress.advice, advice);
     }
 }
 
