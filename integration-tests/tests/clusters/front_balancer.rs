@@ -133,10 +133,7 @@ fn all_ten_containers_work_behind_haproxy_in_both_modes() -> Result<()> {
     let front = Front::start(&cluster, 80)?;
     assert_eq!(front.counts(TCP_FRONT, 3)?, [1; 3], "after a scaling");
 
-    change(
-        "update --replicas 10 --publish-add 80:80,path=/ ng",
-        10,
-    )?;
+    change("update --replicas 10 --publish-add 80:80,path=/ ng", 10)?;
     assert_eq!(front.counts(HTTP_FRONT, 3)?, [1; 3]);
     assert_eq!(
         front.counts(HTTP_FRONT, 30)?,
