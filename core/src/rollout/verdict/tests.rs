@@ -423,7 +423,8 @@ fn a_long_drain_on_a_plain_port_names_the_route_as_its_cure() {
         ),
     ];
     for (ports, named) in cases {
-        let mut waiting = Waiting::converged(1, |spec| spec.ports = ports);
+        let plain = ports.iter().map(|port| ingress(port.published, 80));
+        let mut waiting = Waiting::converged(1, |spec| spec.ports = plain.collect());
         waiting.world.update(1, |spec| spec.task.force_update += 1);
         waiting.again(Aim::Update);
         for state in [TaskState::Ready, TaskState::Running] {
@@ -437,7 +438,11 @@ fn a_long_drain_on_a_plain_port_names_the_route_as_its_cure() {
             }
         }
         assert_eq!(waiting.report().progress.advice, None);
+        waiting.world.update(1, |spec| spec.ports = ports);
+        waiting.again(Aim::Update);
         waiting.world.pass(Duration::from_secs(3));
+        let is_draining = |task: &Task| task.draining.is_some() && task.is_live();
+        assert!(waiting.world.state.tasks().any(is_draining));
         let advice = named.map(|ports| {
             format!(
                 "a drain also waits for idle connections that were opened without a route\n\
