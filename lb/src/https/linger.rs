@@ -23,7 +23,7 @@ pub(super) async fn linger(mut discard: impl FnMut(&mut Context<'_>) -> Poll<boo
             pause = PAUSE;
         }
     };
-    // The upload is over, whatever the result is. Boxed, so that its callers reserve no memory for two timers.
+    // An error or a timeout also ends the upload. The box keeps the two timers out of every caller's future.
     let _ = Box::pin(timeout(TOTAL, discarded)).await;
 }
 

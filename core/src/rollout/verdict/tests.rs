@@ -3,10 +3,12 @@ use std::net::SocketAddr;
 use super::*;
 use crate::command::Command;
 use crate::model::{
-    Availability, ContainerStatus, Dependency, FailureAction, NodeState, PortProblem, PortRoute,
-    Probed, Protocol, ServiceMode, ServiceSpec, TaskStatus, UpdateOrder,
+    Availability, ContainerStatus, Dependency, FailureAction, NodeState, PortProblem, Probed,
+    Protocol, ServiceMode, ServiceSpec, TaskStatus, UpdateOrder,
 };
 use crate::testing::{World, ingress, node_id, observed, service_id, spec};
+
+mod slow_drain;
 
 const MONITOR: Duration = Duration::from_secs(5);
 const MOMENT: Duration = Duration::from_millis(1);
@@ -405,52 +407,6 @@ fn a_task_that_moves_counts_until_its_successor_runs() {
     let progress = waiting.report().progress;
     assert_eq!((progress.running, progress.relieving), (1, 1));
     assert_eq!(waiting.verdict(), "open");
-}
-
-#[test]
-fn a_long_drain_on_a_plain_port_names_the_route_as_its_cure() {
-    let routed = |published| {
-        let mut port = ingress(published, 80);
-        port.options.route = Some(PortRoute::default());
-        port
-    };
-    let cases = [
-        (vec![routed(8102)], None),
-        (vec![routed(8102), ingress(8103, 80)], Some("8103")),
-        (
-            vec![ingress(8102, 80), ingress(8103, 80)],
-            Some("8102 or 8103"),
-        ),
-    ];
-    for (ports, named) in cases {
-        let plain = ports.iter().map(|port| ingress(port.published, 80));
-        let mut waiting = Waiting::converged(1, |spec| spec.ports = plain.collect());
-        waiting.world.update(1, |spec| spec.task.force_update += 1);
-        waiting.again(Aim::Update);
-        for state in [TaskState::Ready, TaskState::Running] {
-            if waiting
-                .world
-                .state
-                .tasks()
-                .all(|task| task.draining.is_none())
-            {
-                waiting.tell(1, state, |_| {});
-            }
-        }
-        assert_eq!(waiting.report().progress.advice, None);
-        waiting.world.update(1, |spec| spec.ports = ports);
-        waiting.again(Aim::Update);
-        waiting.world.pass(Duration::from_secs(3));
-        let is_draining = |task: &Task| task.draining.is_some() && task.is_live();
-        assert!(waiting.world.state.tasks().any(is_draining));
-        let advice = named.map(|ports| {
-            format!(
-                "a drain also waits for idle connections that were opened without a route\n\
-                 if port {ports} serves HTTP, publish it with path=/ (in Compose: x-path: /)"
-            )
-        });
-        assert_eq!(waiting.report().progress.advice, advice);
-    }
 }
 
 #[test]
