@@ -8,7 +8,7 @@ use crate::state::State;
 /// Most requests have ended by then.
 const SLOW_DRAIN: Duration = Duration::from_secs(3);
 
-/// [`Progress::advice`](super::Progress::advice). A terminal cuts long lines, so it has two.
+/// [`Progress::advice`](super::Progress::advice). A terminal cuts long lines, so it has three.
 ///
 /// The leader does not know which port holds the connections; it may be one that has become a route since. So no port is
 /// named as the cause.
@@ -30,7 +30,8 @@ pub(super) fn advice(state: &State, service: &Service, now: Timestamp) -> Option
     (!ports.is_empty()).then(|| {
         format!(
             "a drain also waits for idle connections that were opened without a route\n\
-             if port {} serves HTTP, publish it with path=/ (in Compose: x-path: /)",
+             if port {} serves HTTP, publish it with path=/ (in Compose: x-path: /)\n\
+             `service update --publish-add` does that; it speeds up later updates",
             ports.join(" or ")
         )
     })

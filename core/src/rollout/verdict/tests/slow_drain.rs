@@ -42,7 +42,8 @@ fn a_long_drain_on_a_plain_port_names_the_route_as_its_cure() {
         let advice = named.map(|ports| {
             format!(
                 "a drain also waits for idle connections that were opened without a route\n\
-                 if port {ports} serves HTTP, publish it with path=/ (in Compose: x-path: /)"
+                 if port {ports} serves HTTP, publish it with path=/ (in Compose: x-path: /)\n\
+                 `service update --publish-add` does that; it speeds up later updates"
             )
         });
         assert_eq!(waiting.report().progress.advice, advice);
