@@ -216,7 +216,7 @@ async fn a_later_session_takes_the_place_of_the_earlier() {
     let second = Agent::start("w1", first.identity.clone(), &[&manager]);
     until("the first session was ended", async || {
         let seen = first.seen.lock().unwrap();
-        let status = seen.last_error.as_ref()?;
+        let status = seen.errors.last()?;
         assert_eq!(status.code(), Code::Aborted, "{status}");
         Some(())
     })

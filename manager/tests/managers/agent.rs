@@ -50,7 +50,8 @@ pub(crate) struct Seen {
     pub(crate) observation: v1::Observation,
     pub(crate) peers: Vec<v1::NodePeer>,
     pub(crate) problems: Vec<v1::NodeProblem>,
-    pub(crate) last_error: Option<Status>,
+    /// Why its sessions ended or were refused, oldest first. The last one changes with every retry.
+    pub(crate) errors: Vec<Status>,
 }
 
 pub(crate) struct Agent {
@@ -151,7 +152,7 @@ async fn run(
         let address = managers[turn % managers.len()];
         let end = session(&hostname, &identity, address, &seen).await;
         if let Err(status) = end {
-            seen.lock().unwrap().last_error = Some(status);
+            seen.lock().unwrap().errors.push(status);
         }
         sleep(Duration::from_millis(100)).await;
     }

@@ -70,7 +70,7 @@ async fn a_worker_that_was_off_for_120_days_renews_by_its_known_key() {
     let agent = Agent::start("w1", off.clone(), &[&first]);
     until("the session is refused", async || {
         let seen = agent.seen.lock().unwrap();
-        let status = seen.last_error.as_ref()?;
+        let status = seen.errors.last()?;
         assert_eq!(status.code(), Code::Unauthenticated, "{status}");
         assert!(status.message().contains("has expired"), "{status}");
         Some(())

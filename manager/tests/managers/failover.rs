@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use tonic::Code;
+use tonic::{Code, Status};
 
 use swarmlet_core::model::ErrorKind;
 use swarmlet_proto::v1::control_client::ControlClient;
@@ -157,10 +157,14 @@ async fn without_a_quorum_the_reason_comes_in_time() {
     assert_eq!(read.into_inner().nodes.len(), 3);
     until("the agent knows that it is on its own", async || {
         let seen = agent.seen.lock().unwrap();
-        let error = seen.last_error.as_ref()?;
-        (error.message() == "the managers have no leader").then_some(())
+        let error = seen.errors.last()?;
+        (error_kind::of(error) == Some(ErrorKind::NoLeader)).then_some(())
     })
     .await;
+    // Retries are refused by now, and the running session was ended before them.
+    let errors = agent.seen.lock().unwrap().errors.clone();
+    let ended = |error: &Status| error.message() == "the managers have no leader";
+    assert!(errors.iter().any(ended), "{errors:?}");
 
     let second = second.restart().await;
     until("writes are accepted again", async || {

@@ -132,7 +132,7 @@ async fn a_node_is_removed_only_when_it_is_down_and_its_stream_ends() {
     remove("w1".to_owned(), true).await.unwrap();
     until("its session ends and none begins", async || {
         let seen = agent.seen.lock().unwrap();
-        let code = seen.last_error.as_ref()?.code();
+        let code = seen.errors.last()?.code();
         (code == Code::PermissionDenied).then_some(())
     })
     .await;
