@@ -96,6 +96,13 @@ struct Flow {
     _permit: Permit,
 }
 
+#[derive(PartialEq, Eq)]
+enum Unsent {
+    /// The endpoint has refused an earlier datagram.
+    Refused,
+    Dropped,
+}
+
 impl Forwarder {
     /// A write to the eventfd `bell` ends the wait of a round.
     pub(super) fn new(shared: Arc<Shared>, bell: Arc<OwnedFd>) -> io::Result<Self> {
@@ -268,12 +275,11 @@ impl Forwarder {
         let tunnel = || self.shared.datagrams_for(flow.lease.endpoint());
         (flow.target, flow.may_branch) = (flow.target.or_else(tunnel), true);
         match flow.send(datagram) {
-            // The refusal is that of an earlier datagram. This one was not sent.
-            Err(error) if flow.is_refused(&error) => {
+            Err(Unsent::Refused) => {
                 self.refused(id, now);
                 self.continue_flow(client, datagram, now)
             }
-            Ok(()) | Err(_) => {
+            Ok(()) | Err(Unsent::Dropped) => {
                 flow.first = None;
                 true
             }
@@ -363,7 +369,11 @@ impl Forwarder {
         let flow = self.flows.touch(id, now)?;
         let (task, branch) = flow.branch.as_ref()?;
         let length = branch.recv(buffer).ok()?;
-        flow.socket.send_to(&buffer[..length], task).ok()
+        let sent = flow.send_to(&buffer[..length], *task);
+        if sent == Err(Unsent::Refused) {
+            self.refused(id, now);
+        }
+        sent.ok()
     }
 
     /// Ends a flow whose endpoint does not listen, and gives its only datagram to another endpoint.
@@ -471,9 +481,22 @@ impl Flow {
         self.branch.as_ref()?.1.send(datagram).ok()
     }
 
-    fn send(&self, datagram: &[u8]) -> io::Result<()> {
-        let target = self.target.ok_or(io::ErrorKind::HostUnreachable)?;
-        let sent = self.socket.send_to(datagram, target)?;
+    /// The kernel reports the refusal of an earlier datagram instead of sending this one. If another socket of the task
+    /// has refused, the call is repeated.
+    fn send_to(&self, datagram: &[u8], to: SocketAddr) -> Result<usize, Unsent> {
+        for _ in 0..BATCH {
+            match self.socket.send_to(datagram, to) {
+                Ok(sent) => return Ok(sent),
+                Err(error) if self.is_refused(&error) => return Err(Unsent::Refused),
+                Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => {}
+                Err(_) => break,
+            }
+        }
+        Err(Unsent::Dropped)
+    }
+
+    fn send(&self, datagram: &[u8]) -> Result<(), Unsent> {
+        let sent = self.send_to(datagram, self.target.ok_or(Unsent::Dropped)?)?;
         self.lease.count_moved(Moved {
             to_endpoint: sent as u64,
             to_client: 0,

@@ -300,6 +300,30 @@ async fn another_socket_of_the_task_talks_with_the_client() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_datagram_to_a_closed_socket_of_the_task_costs_no_other_datagram() {
+    let mut mesh = Mesh::start().await;
+    let (port, server, client) = (own_port(), bound().await, bound().await);
+    mesh.set(&[udp(port, &[&ready("a", server.local_addr().unwrap())])])
+        .await;
+    client.send_to(b"get", (own_ip(), port)).await.unwrap();
+    let (_, flow) = soon("the request", receive(&server)).await;
+    bound().await.send_to(b"data", flow).await.unwrap();
+    let (_, closed) = soon("the data", receive(&client)).await;
+    // A request must reach the balancer while the refusal of the datagram before it is still unread.
+    for round in 0..100 {
+        for _ in 0..10 {
+            client.send_to(b"ack", closed).await.unwrap();
+            client.send_to(b"get", (own_ip(), port)).await.unwrap();
+        }
+        for _ in 0..10 {
+            soon(&format!("a request of round {round}"), receive(&server)).await;
+        }
+    }
+    assert_eq!(mesh.listener(port).await.accepted, 1);
+    mesh.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_taken_port_is_reported_and_a_removed_one_is_free_at_once() {
     let mut mesh = Mesh::start_with(in_a_hurry).await;
     let (port, a) = (own_port(), Echo::start("a").await);
