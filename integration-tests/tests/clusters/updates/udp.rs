@@ -79,6 +79,8 @@ fn no_datagram_is_lost_during_an_update() -> Result<()> {
     stop.store(true, Ordering::Relaxed);
     load.join().ok().context("the load has panicked")???;
     updated?;
+    // The update may end before the last task listens, and a datagram to the service's name is not sent again.
+    all_answer(&cluster, "new")?;
 
     let (host, target) = (&cluster.hosts[1], cluster.targets(5300)[1]);
     let clients = || (0..6).map(|_| client()).collect::<Result<Vec<_>>>();
