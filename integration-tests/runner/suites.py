@@ -83,6 +83,7 @@ CRATES = tuple(
 TOUR = (
     "tour::",
     "demo::",
+    "manual::every_page",
     "faults::writes::all_managers_killed_during_200_writes_lose_no_acknowledged_one",
     "https::an_application_is_updated_and_its_certificate_renewed_without_a_failed_request",
     "faults::alone::without_any_manager_containers_come_back_and_a_rebooted_host_serves",

@@ -5,11 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::process::{Child, Stdio};
 
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
 use swarmlet_integration_tests::{Image, wait_until};
 
 use crate::cluster::{Cluster, SOON, json_lines, script};
 use crate::kernel_path::all_use;
+use crate::manual::example::{Step, steps};
+use crate::manual::split_readme;
 
 const TCP_FRONT: u16 = 8001;
 const HTTP_FRONT: u16 = 8002;
@@ -94,6 +96,38 @@ fn until_listed(cluster: &Cluster, replicas: usize) -> Result<()> {
                 .count();
             Ok((ready == replicas).then_some(()))
         })?;
+    }
+    Ok(())
+}
+
+#[test]
+fn the_first_example_of_the_readme_serves_both_kinds_of_load_balancer() -> Result<()> {
+    let cluster = Cluster::of(3)?;
+    for host in cluster.hosts.iter() {
+        host.docker(&["tag", "whoami", "nginx"])?.success()?;
+    }
+    let mut printed = String::new();
+    for step in steps(split_readme()?.0) {
+        let Step::Type(command) = step else {
+            bail!("{step:?} is no command");
+        };
+        let mut words = printed.split_whitespace();
+        let token = words.find(|word| word.starts_with("SWMTKN-"));
+        let line = command
+            .line
+            .replacen("swarmlet", "s", 1)
+            .replace("SWMTKN-…", token.unwrap_or_default())
+            .replace("10.0.0.1", &cluster.hosts[0].address().to_string());
+        let also = line.split_once("# also on ").map(|(_, name)| name);
+        for name in [command.host.as_str()].into_iter().chain(also) {
+            let host = cluster.hosts.iter().find(|host| host.name() == name);
+            printed += &script(host.with_context(|| format!("no host {name}"))?, &line)?;
+        }
+    }
+    until_listed(&cluster, 10)?;
+    let front = Front::start(&cluster, 80)?;
+    for port in [HTTP_FRONT, TCP_FRONT] {
+        assert_eq!(front.counts(port, 30)?, [3; 10], "port {port}");
     }
     Ok(())
 }

@@ -10,6 +10,7 @@ mod tutorial;
 use std::{collections::BTreeSet, fs, path::Path};
 
 use anyhow::{Context, Result, ensure};
+use example::Step;
 use reader::Reader;
 
 use crate::cluster::Cluster;
@@ -243,6 +244,35 @@ fn path_and_anchor(page: &str) -> (&str, &str) {
     page.split_once('#').unwrap_or((page, ""))
 }
 
+/// The README's first example, which needs hosts without a cluster and runs in `front_balancer`, and the rest of the page.
+pub(crate) fn split_readme() -> Result<(&'static str, &'static str)> {
+    let readme = include_str!("../../../README.md");
+    let parts = readme.split_once("\n```\n");
+    parts.context("the README has no example")
+}
+
+fn steps_of(page: &str) -> Result<Vec<Step>> {
+    let (path, anchor) = path_and_anchor(page);
+    let text = fs::read_to_string(Path::new(ROOT).join(path))?;
+    let part = match (path, anchor) {
+        ("README.md", _) => split_readme()?.1,
+        (_, "") => example::before_first_section(&text),
+        _ => example::start_of_section(&text, anchor)
+            .with_context(|| format!("{path} has no section {anchor}"))?,
+    };
+    Ok(example::steps(part))
+}
+
+#[test]
+fn every_page_that_runs_has_a_readable_example() -> Result<()> {
+    for (page, example) in PAGES {
+        if matches!(example, RunsAfter(_)) {
+            ensure!(!steps_of(page)?.is_empty(), "{page} has no example");
+        }
+    }
+    Ok(())
+}
+
 #[test]
 fn every_page_has_an_entry() -> Result<()> {
     let mut pages = pages_in("docs")?;
@@ -267,17 +297,9 @@ fn the_examples_of_the_manual_work() -> Result<()> {
         match example {
             DoesNotRun(reason) => eprintln!("{page} does not run: {reason}"),
             RunsAfter(preparation) => {
-                let (path, anchor) = path_and_anchor(page);
-                let text = fs::read_to_string(Path::new(ROOT).join(path))?;
-                let part = match (path, anchor) {
-                    ("README.md", _) => text.as_str(),
-                    (_, "") => example::before_first_section(&text),
-                    _ => example::start_of_section(&text, anchor)
-                        .with_context(|| format!("{path} has no section {anchor}"))?,
-                };
                 eprintln!("{page}");
                 reader.type_in(preparation)?.success()?;
-                let steps = example::steps(part);
+                let steps = steps_of(page)?;
                 reader.follow(&steps).with_context(|| (*page).to_owned())?;
             }
         }
