@@ -68,6 +68,7 @@ use crate::model::{
 };
 use crate::operations::Refused;
 use crate::operations::members::primary_of;
+use crate::primary;
 use crate::rules::members::{MemberVolumes, backup_name};
 use crate::state::State;
 use crate::volumes::{Presence, presence};
@@ -164,7 +165,11 @@ pub fn source<'a>(state: &'a State, name: &str) -> Result<Option<(&'a Task, Stri
     if let Some(members) = MemberVolumes::of(state, name) {
         let mut tasks = state.tasks_of(&members.service.id);
         let may_commit = members.incomplete().is_none() && tasks.any(is_running);
-        return may_commit.then(|| primary_of(state, members)).transpose();
+        let ask = || match primary::draining(state, members.service) {
+            Some(task) => Ok((task, members.name(task.slot))),
+            None => primary_of(state, members),
+        };
+        return may_commit.then(ask).transpose();
     }
     let marks = |service: &&Service| {
         let mut sources = service.spec.continuous_sources();

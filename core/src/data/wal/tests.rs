@@ -7,7 +7,8 @@ use crate::backup_sets::Entry;
 use crate::findings::{self, FindingLevel};
 use crate::losses::{RefusalKind, Request, assess};
 use crate::model::{CONTINUOUS_MARK, RestorableRange, TaskSpec};
-use crate::testing::{World, ingress, node_id, spec, volume};
+use crate::operations::members::tests::claim;
+use crate::testing::{World, ingress, node_id, service_id, spec, volume};
 use crate::{backup_schedule, drain, schema};
 
 const MIB: u64 = 1 << 20;
@@ -322,18 +323,22 @@ fn cluster(status: WalStatus) -> World {
     world.create(1, db);
     world.settle();
     world.run_all();
+    schedule(&mut world, "data", status);
+    world
+}
+
+fn schedule(world: &mut World, volume: &str, status: WalStatus) {
     let settings = backup_schedule::Settings {
         destination: "s3://backups/prod".parse().ok(),
         ..Default::default()
     };
     let mut schedule = backup_schedule::configured(None, &settings, world.now).unwrap();
     schedule.wal = vec![WalStatus {
-        volume: "data".to_owned(),
+        volume: volume.to_owned(),
         caught_up_at: world.now,
         ..status
     }];
     world.ok(backup_schedule::command(&world.state, Some(schedule)));
-    world
 }
 
 #[test]
@@ -393,6 +398,48 @@ fn a_database_that_stops_waits_briefly_for_its_last_check() {
             has_stopped, stops,
             "archived: {is_archived}, after {seconds} s"
         );
+    }
+}
+
+#[test]
+fn a_replicated_database_that_stops_waits_for_the_last_check_of_its_primary() {
+    for is_removed in [false, true] {
+        let (mut world, mut db) = (World::new(3), spec("db", 3));
+        db.task.containers[0].mounts = vec![volume("db-{{.Task.Slot}}")];
+        db.labels.insert(
+            "swarmlet.backup.db-{{.Task.Slot}}".to_owned(),
+            CONTINUOUS_MARK.to_owned(),
+        );
+        db.primary.command = Some("is-primary".to_owned());
+        db.normalize();
+        world.create(1, db);
+        world.settle();
+        world.run_all();
+        world.pass(primary::REPORTS_ARRIVE);
+        claim(&mut world, 2);
+        world.settle();
+        let status = WalStatus {
+            cursor: Some(WalCursor::default()),
+            ..WalStatus::default()
+        };
+        schedule(&mut world, "db-1", status);
+        if is_removed {
+            world.ok(Command::RemoveService { id: service_id(1) });
+        } else {
+            world.scale(1, 0);
+        }
+        world.settle();
+
+        let (state, now) = (&world.state, world.now);
+        let (task, volume) = source(state, "db-1").unwrap().unwrap();
+        assert_eq!((task.slot, &*volume), (2, "db-2"));
+        assert_eq!(check_interval(state, "db-1", now), Duration::ZERO);
+        let delayed = state.tasks().filter(|task| delays_stop(state, task, now));
+        assert_eq!(Vec::from_iter(delayed.map(|task| task.slot)), [2]);
+
+        // After a late failover, its WAL may have commits that the database has discarded.
+        claim(&mut world, 3);
+        assert!(!matches!(source(&world.state, "db-1"), Ok(Some(_))));
     }
 }
 

@@ -118,6 +118,20 @@ pub fn confirmed<'a>(state: &'a State, service: &Service) -> Option<&'a Task> {
     (is_on_ready_node(state, primary) && rivals.next().is_none()).then_some(primary)
 }
 
+/// The primary between its drain and its stop, if no other task passes. It gets no clients, but has the last commits.
+pub(crate) fn draining<'a>(state: &'a State, service: &Service) -> Option<&'a Task> {
+    let mut passing = state.tasks_of(&service.id).filter(|task| {
+        let container = task.status.container.as_ref();
+        container.is_some_and(|container| container.primary_claim == Some(PrimaryClaim::Passes))
+            && task.status.state == TaskState::Running
+            && task.desired <= TaskState::Running
+            && is_on_ready_node(state, task)
+    });
+    let task = passing.next()?;
+    let is_recorded = service.primary.task.as_ref() == Some(&task.id);
+    (is_recorded && task.draining.is_some() && passing.next().is_none()).then_some(task)
+}
+
 /// The tasks whose pass has not expired.
 pub(crate) fn claimants<'a>(state: &'a State, service: &Service) -> impl Iterator<Item = &'a Task> {
     let tasks = state.tasks_of(&service.id);

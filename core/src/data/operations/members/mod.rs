@@ -35,7 +35,7 @@
 #[cfg(test)]
 mod simulation;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 
 use super::plan::confirmed_primary;
 use super::{Plan, Refused};

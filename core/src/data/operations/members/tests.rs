@@ -46,7 +46,7 @@ pub(super) fn world() -> World {
 }
 
 /// Lets only this slot pass the primary check.
-pub(super) fn claim(world: &mut World, slot: u32) {
+pub(crate) fn claim(world: &mut World, slot: u32) {
     let tasks = world.state.tasks().filter(|task| task.service_name == "db");
     let running = tasks.filter(|task| task.status.state == TaskState::Running);
     for task in running.cloned().collect::<Vec<_>>() {
