@@ -21,6 +21,7 @@
 //! Docker 23 and later sync what they need to mount a layer. If a cut empties the files of an image that no task has used
 //! and that this node has not fetched, nothing shows it.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -316,14 +317,16 @@ impl DockerRuntime {
         ))
     }
 
-    /// The identifiers of the engine's damaged images.
-    async fn list_damaged(&self) -> Result<BTreeSet<String>, RuntimeError> {
+    /// The identifiers of the engine's damaged images. Each comes before its base, because Docker removes only in that order.
+    async fn list_damaged(&self) -> Result<Vec<String>, RuntimeError> {
         let client = self.client(CALL_DEADLINE)?;
         let call = client.list_images(None::<ListImagesOptions>);
-        let mut damaged = BTreeSet::new();
-        for image in self.call(CALL_DEADLINE, call).await?.value()? {
+        let mut images = self.call(CALL_DEADLINE, call).await?.value()?;
+        images.sort_by_key(|image| Reverse((image.size, image.created)));
+        let mut damaged = Vec::new();
+        for image in images {
             if self.is_damaged(&image.id).await {
-                damaged.insert(image.id);
+                damaged.push(image.id);
             }
         }
         Ok(damaged)
