@@ -30,7 +30,8 @@ fn closed_ports_and_kills_for_memory_are_reported() -> Result<()> {
     let on_host = "--network host -p published=8105,target=8105,mode=host whoami --port 8106";
     create("on-host", on_host, "")?;
     let limit = "--limit-memory 32m";
-    let waits = format!("{HUNGRY}; until [ -e /go ]; do sleep 0.2; done; exit 3");
+    // Docker 20.10 may send no event for a kill in the first moments of a container.
+    let waits = format!("sleep 2; {HUNGRY}; until [ -e /go ]; do sleep 0.2; done; exit 3");
     create("child", limit, &waits)?;
     create("itself", limit, &format!("exec {HUNGRY}"))?;
 

@@ -78,7 +78,7 @@ fn a_mount_inside_a_volume_keeps_its_files() -> Result<()> {
          inside app 'echo new >file'
          refused 'is a mount point inside' s volume restore --yes files files.backup; grep new $data/file
          s volume restore --yes --path . files files.backup; grep old $data/file
-         s service rm app; s volume rm files; refused 'is a mount point' s volume rm --node host1 files
+         s service rm app; soon s volume rm files; refused 'is a mount point' s volume rm --node host1 files
          umount $data/media; s volume rm --node host1 files; grep photo share/photo",
     )
 }

@@ -50,8 +50,10 @@ fn fail_over(database: &Database, clients: &Clients) -> Result<()> {
 }
 
 fn restore_and_undo(database: &Database, clients: &Clients) -> Result<()> {
+    database.query("CREATE TABLE ledger AS SELECT 'kept'")?;
+    // The history's time is a second before the deployment. In the same query, the pause would delay the commit.
+    database.query("SELECT pg_sleep(1.1)")?;
     // The writers stop with this deployment.
-    database.query("CREATE TABLE ledger AS SELECT 'kept'; SELECT pg_sleep(1.1)")?;
     database.type_in(
         "swarmlet service rm writer; swarmlet stack deploy --resolve-image never --message drop",
     )?;

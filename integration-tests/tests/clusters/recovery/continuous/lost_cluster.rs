@@ -43,8 +43,8 @@ fn a_lost_cluster_lacks_only_seconds_of_rows() -> Result<()> {
 }
 
 fn lose_and_restore(shop: &Shop) -> Result<()> {
-    // The first write takes long, because the server creates its volumes.
-    for (path, body) in [("", ""), ("/first", "x")] {
+    // The first or the second write takes long, because the server creates its volumes.
+    for (path, body) in [("", ""), ("/first", "x"), ("/second", "x")] {
         shop.eventually(&format!(
             "curl --fail --silent --aws-sigv4 aws:amz:us-east-1:s3 --user key:secret -H 'x-amz-content-sha256: UNSIGNED-PAYLOAD' \
              -X PUT --data '{body}' -H 'Content-Type: text/plain' http://{CLIENT}:8333/example-backups{path}"
