@@ -7,7 +7,7 @@ use crate::backup_sets::Entry;
 use crate::findings::{self, FindingLevel};
 use crate::losses::{RefusalKind, Request, assess};
 use crate::model::{CONTINUOUS_MARK, RestorableRange, TaskSpec};
-use crate::operations::members::tests::claim;
+use crate::operations::members::tests::{claim, replicated};
 use crate::testing::{World, ingress, node_id, service_id, spec, volume};
 use crate::{backup_schedule, drain, schema};
 
@@ -404,15 +404,8 @@ fn a_database_that_stops_waits_briefly_for_its_last_check() {
 #[test]
 fn a_replicated_database_that_stops_waits_for_the_last_check_of_its_primary() {
     for is_removed in [false, true] {
-        let (mut world, mut db) = (World::new(3), spec("db", 3));
-        db.task.containers[0].mounts = vec![volume("db-{{.Task.Slot}}")];
-        db.labels.insert(
-            "swarmlet.backup.db-{{.Task.Slot}}".to_owned(),
-            CONTINUOUS_MARK.to_owned(),
-        );
-        db.primary.command = Some("is-primary".to_owned());
-        db.normalize();
-        world.create(1, db);
+        let mut world = World::new(3);
+        world.create(1, replicated("db", CONTINUOUS_MARK));
         world.settle();
         world.run_all();
         world.pass(primary::REPORTS_ARRIVE);
@@ -437,7 +430,7 @@ fn a_replicated_database_that_stops_waits_for_the_last_check_of_its_primary() {
         let delayed = state.tasks().filter(|task| delays_stop(state, task, now));
         assert_eq!(Vec::from_iter(delayed.map(|task| task.slot)), [2]);
 
-        // After a late failover, its WAL may have commits that the database has discarded.
+        // Once another member has taken over, the former primary may have commits that the database has discarded.
         claim(&mut world, 3);
         assert!(!matches!(source(&world.state, "db-1"), Ok(Some(_))));
     }

@@ -16,7 +16,7 @@ use crate::primary::holds_clients;
 use crate::restore::{NextReturn, next_return, on_new_host};
 use crate::testing::{World, node, node_id, observed, service_id, spec, volume};
 
-fn replicated(name: &str, mark: &str) -> ServiceSpec {
+pub(crate) fn replicated(name: &str, mark: &str) -> ServiceSpec {
     let (mut spec, source) = (spec(name, 3), format!("{name}-{{{{.Task.Slot}}}}"));
     spec.task.containers[0].mounts = vec![volume(&source)];
     spec.task.placement.max_replicas = 1;
