@@ -189,12 +189,13 @@ impl DockerRuntime {
         task: &Task,
     ) -> Result<(), RuntimeError> {
         self.check_volumes(task).await?;
-        let mut new = task.plain_volumes();
-        new.retain(|name| !task.volume_identities.contains_key(name));
         let mounts = task.spec.containers.iter().flat_map(|it| &it.mounts);
         for mount in mounts.filter(|mount| mount.kind == MountKind::Volume) {
             let mount = expand_mount(mount, scope, task)?;
-            if new.contains(&mount.source) && self.inspect_named(&mount.source).await?.is_none() {
+            let is_new = !mount.source.is_empty()
+                && mount.options.volume.driver.is_plain()
+                && !task.volume_identities.contains_key(&mount.source);
+            if is_new && self.inspect_named(&mount.source).await?.is_none() {
                 let labels = &mount.options.volume.labels;
                 self.create_if_missing(&mount.source, labels, &fresh_identity()?)
                     .await?;
