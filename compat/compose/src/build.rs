@@ -348,6 +348,44 @@ fn secret(item: &Item<'_>, project: &Project<'_>) -> Option<(String, BuildSecret
     Some((id.to_owned(), secret))
 }
 
+impl crate::Stack {
+    /// Names each image that `is_built` selects after its service, as if that had no `image`. Services without `build`
+    /// that name the same image follow. A preview must not move a tag that production uses.
+    pub fn rename_builds(&mut self, is_built: impl Fn(&Build) -> bool) {
+        let tagged = |name: &str| name.parse().ok().map(ImageReference::tagged);
+        let built = self.parts().filter_map(|part| {
+            let build = part.build.as_ref().filter(|build| is_built(build))?;
+            Some((tagged(&build.image)?, image_name(&part.spec.name)))
+        });
+        let names = Vec::from_iter(built);
+        let rename = |part: &mut crate::Service| {
+            let container = &mut part.spec.task.containers[0];
+            if let Some(build) = &mut part.build {
+                // Another build may start from this one.
+                (build.image, build.tags) = (image_name(&part.spec.name), Vec::new());
+                if is_built(build) {
+                    container.image.clone_from(&build.image);
+                    return;
+                }
+            }
+            let old = tagged(&container.image);
+            if let Some((_, new)) = names.iter().find(|(name, _)| Some(name) == old.as_ref()) {
+                container.image.clone_from(new);
+            }
+        };
+        for service in &mut self.services {
+            rename(service);
+            for (position, sidecar) in service.sidecars.iter_mut().enumerate() {
+                rename(sidecar);
+                let image = &sidecar.spec.task.containers[0].image;
+                service.spec.task.containers[position + 1]
+                    .image
+                    .clone_from(image);
+            }
+        }
+    }
+}
+
 /// Names of images have no capitals, and fewer sequences of separators than names of services.
 fn image_name(service: &str) -> String {
     let name = service.to_ascii_lowercase();
@@ -362,6 +400,31 @@ fn image_name(service: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_preview_builds_under_the_names_of_its_services() {
+        let text = "services: {web: {build: {context: ., tags: [shop:1]}, image: 'shop:prod'}, db: {image: db}, \
+                    worker: {image: 'shop:prod', network_mode: 'service:web'}}";
+        let source = crate::Source {
+            directory: "/pr".into(),
+            ..crate::Source::default()
+        };
+        let read = |path: &std::path::Path| match path.to_str() {
+            Some("/pr/compose.yaml") => Ok(text.as_bytes().to_vec().into()),
+            _ => Err(std::io::ErrorKind::NotFound.into()),
+        };
+        let mut stack = crate::stack(&source, &read).unwrap();
+        stack.rename_builds(|_| true);
+        let containers = stack
+            .services
+            .iter()
+            .flat_map(|one| &one.spec.task.containers);
+        let mut images = Vec::from_iter(containers.map(|one| &one.image));
+        images.sort();
+        assert_eq!(images, ["db", "pr_web", "pr_web"]);
+        let build = stack.parts().find_map(|part| part.build.as_ref()).unwrap();
+        assert_eq!((&*build.image, build.tags.len()), ("pr_web", 0));
+    }
 
     #[test]
     fn every_service_gets_a_valid_name_for_its_image() {
