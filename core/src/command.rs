@@ -409,6 +409,8 @@ pub enum Command {
         /// The stack's name.
         stack: String,
     },
+    /// Counts down the expiry of a stack, or advances its deletion. It needs schema 6.
+    StepStack(crate::model::StackStep),
 
     /// Creates a task.
     CreateTask {

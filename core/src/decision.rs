@@ -53,6 +53,8 @@ pub enum Effect {
     Demoted,
     /// The node is no longer a member.
     Removed,
+    /// The stack is removed with its volumes.
+    Expired,
 }
 
 impl Decision {
@@ -111,6 +113,7 @@ impl fmt::Display for Effect {
             Self::Promoted => "node promoted",
             Self::Demoted => "node demoted",
             Self::Removed => "node removed",
+            Self::Expired => "stack expired",
         })
     }
 }

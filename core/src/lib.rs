@@ -18,7 +18,7 @@
 //! | `tasks` | [`orchestrator`] creates, restarts and replaces tasks, [`scheduler`] places them, and [`drain`] says when they may stop. [`one_off`] has steps and `run`, and [`triggers`] schedules. [`autoscale`] and [`rebalance`] follow the load. |
 //! | `rollout` | [`edit`] changes a specification, and [`admission`] checks it. [`release`] judges a canary or a blue-green update, [`verdict`] a service, and [`deployment`] a stack. |
 //! | `nodes` | [`liveness`] says which nodes are ready, [`diagnosis`] what is wrong with them, [`seats`] which are managers, and [`disk_space`] which of them can lead. [`notices`], [`rejoin`] and [`recovery`] handle hosts that go or return, and [`engine_restart`] the containers that a shutdown stops. [`reboot`] takes one host down after the other. [`eviction`] kills a container on a host without memory. |
-//! | `data` | [`volumes`] says where data is, and [`operations`] backs it up, restores and moves it, also for [`backup_schedule`] and [`evacuation`]. [`restore`] returns a cluster to a backup. [`losses`] says what a request would lose. [`images`], [`files`], [`backup_sets`] and [`cleanup`] decide what stays. |
+//! | `data` | [`volumes`] says where data is, and [`operations`] backs it up, restores and moves it, also for [`backup_schedule`] and [`evacuation`]. [`restore`] returns a cluster to a backup. [`losses`] says what a request would lose, and [`stacks`] deletes previews. [`images`], [`files`], [`backup_sets`] and [`cleanup`] decide what stays. |
 //! | `traffic` | [`endpoints`] derives the routing table, [`networks`] creates the default network, and [`certificates`] says when to order and to renew. [`failed_requests`] judges the answers of tasks, and [`primary`] follows the primary of a database. |
 //! | `observe` | [`events`], [`findings`], [`notifications`] and [`condition`] tell people what happens. [`logs`] and [`exec`] choose the tasks for a user's command. [`usage`] keeps the history of CPU, memory and traffic. [`viewer`] hides free text. [`selftest`] hides and removes the objects of a self-test. |
 //!
@@ -52,7 +52,7 @@ mod traffic;
 
 pub use data::{
     anonymous_data, backup_schedule, backup_sets, cleanup, data_warnings, evacuation, files,
-    images, losses, operations, restore, untied_writers, volumes, wal,
+    images, losses, operations, restore, stacks, untied_writers, volumes, wal,
 };
 pub use nodes::{
     clock, diagnosis, disk_space, divergence, engine_restart, eviction, expulsion, hosts, leader,

@@ -38,6 +38,7 @@ mod service;
 mod settings;
 mod shared;
 mod snapshot;
+mod stack;
 mod stored_image;
 mod task;
 mod update;
@@ -53,6 +54,7 @@ pub use comparable::encode_comparable;
 pub use lenient::{LenientReader, ReadAssignments};
 pub use shared::{SharedSpecs, pack_tasks};
 pub use snapshot::{decode_snapshot, encode_snapshot};
+pub use stack::expiry_change;
 pub use task::{with_spec as task_with_spec, without_spec as task_without_spec};
 
 /// The error for a message that the model cannot represent.

@@ -48,6 +48,7 @@ pub mod viewer;
 
 pub use convert::{
     decode_proposal, decode_snapshot, encode_comparable, encode_proposal, encode_snapshot,
+    expiry_change,
 };
 
 /// The maximum size in bytes of a request from users and nodes to managers. The largest object in a request is a

@@ -25,6 +25,8 @@ pub fn assess(
         (Action::LeaveAtOnce, ..) => Request::ChangeNodes(names, NodeAction::LeaveAtOnce),
         (Action::EndCluster, ..) => Request::ChangeNodes(names, NodeAction::EndCluster),
         (Action::RemoveServices, ..) => Request::RemoveServices(names),
+        (Action::RemoveStack, [name], _) => Request::RemoveStack(name),
+        (Action::DeleteStack, [name], _) => Request::DeleteStack(name),
         (Action::GiveUpVolume, [name], _) => Request::GiveUpVolume(name),
         (Action::UseCopy, [name, _], Some(node)) => Request::UseCopy(name, node),
         (Action::RemoveCopy, [name, _], Some(node)) => Request::RemoveCopy(name, node),

@@ -116,6 +116,7 @@ pub static RPCS: &[Rpc] = &[
     row("Control/ListNetworks",             Managers,         Viewer, Reads,   LeaderIfAny),
     row("Control/ListNodes",                Managers,         Viewer, Reads,   LeaderIfAny),
     row("Control/ListServices",             Managers,         Viewer, Reads,   LeaderIfAny),
+    row("Control/ListStacks",               Managers,         Viewer, Reads,   LeaderIfAny),
     row("Control/ListTasks",                Managers,         Viewer, Reads,   LeaderIfAny),
     row("Control/ListVolumes",              Managers,         Viewer, Reads,   LeaderIfAny),
     // Commands act on these answers. A stale state could report the success of a change that it does not contain.
@@ -130,6 +131,7 @@ pub static RPCS: &[Rpc] = &[
     row("Control/CreateFile",               Managers,         Admin,  Changes, Leader),
     row("Control/CreateNetwork",            Managers,         Admin,  Changes, Leader),
     row("Control/CreateService",            Managers,         Admin,  Changes, Leader),
+    row("Control/DeleteStack",              Managers,         Admin,  Changes, Leader),
     row("Control/Deploy",                   Managers,         Admin,  Changes, Leader),
     row("Control/RebalanceService",         Managers,         Admin,  Changes, Leader),
     row("Control/RemoveFile",               Managers,         Admin,  Changes, Leader),
@@ -184,6 +186,7 @@ pub static RPCS: &[Rpc] = &[
     // Lists any bucket or directory, with the manager's permissions.
     row("BackupSchedules/ListBackups",      Managers,         Admin,  Reveals, LeaderIfAny),
     row("BackupSchedules/ConfigureBackups", Managers,         Admin,  Changes, Leader),
+    row("BackupSchedules/RemoveBackupSet",  Managers,         Admin,  Changes, Leader),
     row("BackupSchedules/RequestBackup",    Managers,         Admin,  Changes, Leader),
     row("BackupSchedules/TryBucket",        Managers,         Admin,  Changes, Leader),
     row("VolumeData/BackUp",                Managers,         Admin,  Changes, AnyManager),

@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::service::PortCheck;
-use super::{Change, Outcome, Rejection, file, gate, history, image, network, service, update};
+use super::{
+    Change, Outcome, Rejection, file, gate, history, image, network, service, stack, update,
+};
 use crate::changed::Changed;
 use crate::model::{
     Applied, AppliedAction, Deployment, DeploymentEnd, DeploymentId, DeploymentState, Failure,
@@ -75,6 +77,7 @@ pub(super) fn start(state: &mut State, change: Change, new: &NewDeployment) -> O
     if parts.len() != new.changes as usize {
         return Err(Rejection::NotStaged);
     }
+    stack::deploy(&mut next, change, new)?;
     let latest = state.history(&new.stack).pop();
     let replaced = latest.filter(|one| one.state == DeploymentState::Running);
     let mut changed = replaced.map_or(Vec::new(), |one| gate::close(&mut next, change, one));
@@ -354,6 +357,7 @@ pub(super) fn end(state: &mut State, change: Change, end: &DeploymentEnd) -> Out
     if end.failure.is_some() {
         deployment.state = DeploymentState::Failed;
         let failed = deployment.clone();
+        stack::renew(state, change, &failed.stack);
         if state.next_deployment(&failed.stack) == failed.number + 1 {
             changed.extend(gate::close(state, change, &failed));
         }
@@ -361,7 +365,9 @@ pub(super) fn end(state: &mut State, change: Change, end: &DeploymentEnd) -> Out
     }
     deployment.state = DeploymentState::Succeeded;
     let (stack, number) = (deployment.stack.clone(), deployment.number);
-    if let Some(target) = deployment.restores {
+    let restores = deployment.restores;
+    stack::renew(state, change, &stack);
+    if let Some(target) = restores {
         changed.extend(mark_undone(state, &stack, target, number));
     }
     changed.extend(forget_old(state, &stack));

@@ -34,6 +34,7 @@ mod release;
 mod restore;
 mod restored_volume;
 mod service;
+mod stack;
 mod task;
 #[cfg(test)]
 mod tests;
@@ -45,6 +46,7 @@ pub use format_1::leave_format_1;
 pub(crate) use image::expect_blobs;
 pub use rejection::{NothingBefore, Rejection, RejectionKind};
 pub(crate) use restore::is_usable;
+pub(crate) use stack::check_deployment;
 
 use crate::changed::Changed;
 use crate::command::{Command, Proposal};
@@ -211,8 +213,11 @@ fn one(state: &mut State, change: Change, command: &Command) -> Outcome {
             moves,
         } => rebalance::start(state, change, id, *expected, *moves),
         Command::EndRebalance { id } => rebalance::end(state, change, id),
-        Command::RemoveService { id } => service::remove(state, change, id),
-        Command::RemoveAndRetainService { id } => service::remove_and_retain(state, change, id),
+        Command::RemoveService { id } => {
+            service::remove(state, change, id).inspect(|_| stack::note_ends(state, change))
+        }
+        Command::RemoveAndRetainService { id } => service::remove_and_retain(state, change, id)
+            .inspect(|_| stack::note_ends(state, change)),
         Command::DeleteService { id } => service::delete(state, change, id),
 
         Command::StageChange {
@@ -223,7 +228,10 @@ fn one(state: &mut State, change: Change, command: &Command) -> Outcome {
         Command::DiscardStaged { id } => deployment::discard(state, id),
         Command::StartDeployment(new) => deployment::start(state, change, new),
         Command::EndDeployment(end) => deployment::end(state, change, end),
-        Command::ForgetStack { stack } => deployment::forget_stack(state, stack),
+        Command::ForgetStack { stack: name } => {
+            deployment::forget_stack(state, name).inspect(|_| stack::note_ends(state, change))
+        }
+        Command::StepStack(step) => stack::step(state, change, step),
 
         Command::CreateTask { task } => task::create(state, change, task),
         Command::AssignTask { id, expected, node } => {

@@ -157,6 +157,7 @@ fn hand_over(
         let abandoned = volume::abandoned_by_restore(state, name, target);
         changed.extend(volume_report::give_up(state, name));
         let identity = &step.identities[name];
+        super::stack::follow_volume(state, name, target, identity);
         changed.extend(volume::give(state, change, name, target, identity));
         if operation.kind == OperationKind::Restore {
             volume::set_abandoned_copy(state, name, abandoned);

@@ -378,6 +378,18 @@ pub enum Rejection {
         /// Who gave that command.
         user: String,
     },
+    /// The leader still removes an earlier stack of this name.
+    #[error(
+        "stack {0} is still being removed, so nothing was deployed: deploy again when its tasks have stopped; if that \
+         takes long, run `swarmlet doctor`"
+    )]
+    StackBeingDeleted(String),
+    /// A typing error must not schedule the end of a stack.
+    #[error(
+        "stack {0} already exists and does not expire, and only a new stack can get an expiry: choose another name with \
+         -p, or deploy without --expires"
+    )]
+    PermanentStack(String),
     /// A deployment is too large.
     #[error(
         "a deployment can have at most {0} services, networks, secrets and configs: split the stack"
@@ -503,6 +515,8 @@ impl Rejection {
             | Self::Backwards { .. }
             | Self::NotStaged
             | Self::Overtaken { .. }
+            | Self::StackBeingDeleted(_)
+            | Self::PermanentStack(_)
             | Self::TooManyChanges(_)
             | Self::TaskLive(_) => RejectionKind::FailedPrecondition,
             Self::OfService { cause, .. } => cause.kind(),

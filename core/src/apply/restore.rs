@@ -81,6 +81,7 @@ pub(super) fn restore(state: &mut State, change: Change, restoration: &Restorati
         }
     }
     changed.extend(add_records(&mut next, change, restoration));
+    super::stack::restore(&mut next, change, &restoration.stacks);
     if is_in_force(state, RECOVERY) {
         changed.extend(gate::close_all(&mut next, change));
         image::expect_blobs(&mut next, &restoration.blobs);

@@ -170,6 +170,7 @@ pub(super) fn assign(
     task.status.message = "assigned to a node".to_owned();
     task.status.error = None;
     let mut changed = vec![Changed::Task(id.clone())];
+    super::stack::claim_volumes(state, &task);
     changed.extend(volume::settle(state, change, &task));
     task.volume_identities = volume::identities(state, &task);
     state.put_placed_task(Arc::new(task));

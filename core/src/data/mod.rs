@@ -12,6 +12,8 @@ pub(crate) mod inner_volumes;
 pub mod losses;
 pub mod operations;
 pub mod restore;
+pub mod stacks;
+pub(crate) mod teardown;
 pub mod untied_writers;
 pub mod volumes;
 pub mod wal;

@@ -7,6 +7,7 @@ use super::file::{FileKind, FileSpec};
 use super::id::{DeploymentId, FileId, NetworkId, ServiceId, TaskId};
 use super::network::NetworkSpec;
 use super::service::ServiceSpec;
+use super::stack::ExpiryChange;
 use super::time::Timestamp;
 
 /// A deployment as it is stored in the replicated state.
@@ -247,6 +248,8 @@ pub struct NewDeployment {
     pub rolls_back: bool,
     /// How long it waits for a node.
     pub patience: Duration,
+    /// What becomes of the stack's expiry. It needs schema 6.
+    pub expiry: ExpiryChange,
 }
 
 /// The verdict on a deployment.

@@ -70,6 +70,7 @@ pub mod settings;
 mod shared;
 mod sidecar;
 mod signal;
+mod stack;
 mod stored_image;
 mod task;
 mod template;
@@ -175,6 +176,9 @@ pub use settings::{
 pub use settings::{Concurrency, MissedFires, PrimaryCheck, Triggers};
 pub use shared::Shared;
 pub use signal::signal_number;
+pub use stack::{
+    CreatedVolume, Expiry, ExpiryChange, StackAction, StackInstance, StackPhase, StackStep,
+};
 pub use stored_image::{
     Blob, BlobCopy, Digest, ImageChange, ImageContent, ImageVariant, InvalidDigest, SavedBlobs,
     StackBuild, StoredImage,

@@ -2,6 +2,7 @@
 
 use super::certificate::{AcmeAccount, Certificate};
 use super::id::{DeploymentId, NodeId};
+use super::stack::StackInstance;
 use super::stored_image::SavedBlobs;
 use super::volume::Volume;
 
@@ -20,6 +21,8 @@ pub struct Restoration {
     pub certificates: Vec<Certificate>,
     /// The blobs that the leader then fetches. Empty before schema 3.
     pub blobs: Vec<SavedBlobs>,
+    /// The instances of the backup's stacks. Empty before schema 6.
+    pub stacks: Vec<StackInstance>,
 }
 
 /// The volumes that a cluster still has to fetch from the backup set from which it was restored on a new host.

@@ -165,6 +165,8 @@ pub struct StackBuild {
     pub stack: String,
     /// When the command began, by the cluster's clock.
     pub began_at: Timestamp,
+    /// Whether the stack expires. It needs schema 6.
+    pub is_preview: bool,
 }
 
 impl StoredImage {

@@ -14,6 +14,7 @@ use super::container::TaskSpec;
 use super::id::{NodeId, ServiceId};
 use super::last_backup::LastBackup;
 use super::mount::{Mount, MountKind};
+use super::node::Node;
 use super::service::{Service, ServiceSpec};
 use super::task::Task;
 use super::template::{Part, Placeholder, template};
@@ -118,6 +119,28 @@ impl Task {
     #[must_use]
     pub fn plain_volumes(&self) -> Vec<String> {
         self.volumes_that(|mount| is_local(mount) && mount.options.volume.driver.is_plain())
+    }
+
+    /// All its mounts of named volumes, each with the name that it has on this node.
+    pub(crate) fn volume_mounts(&self, node: &Node) -> Vec<(String, &Mount)> {
+        let name = |mount: &Mount| -> Option<String> {
+            let parts = template(&mount.source).ok()?.into_iter();
+            let parts = parts.map(|part| match part {
+                Part::Text(text) => text.into_owned(),
+                Part::Placeholder(placeholder) => {
+                    placeholder.value(self, &node.id, &node.description.hostname)
+                }
+                Part::Property(property) => {
+                    property.value(&self.service_labels, &node.description.platform.arch)
+                }
+            });
+            Some(parts.collect())
+        };
+        let mounts = self.spec.containers.iter().flat_map(|one| &one.mounts);
+        mounts
+            .filter(|mount| mount.kind == MountKind::Volume && !mount.source.is_empty())
+            .filter_map(|mount| Some((name(mount)?, mount)))
+            .collect()
     }
 
     fn volumes_that(&self, counts: fn(&Mount) -> bool) -> Vec<String> {

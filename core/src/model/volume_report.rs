@@ -45,6 +45,11 @@ impl ReportedVolume {
         self.stamp.as_ref().is_some_and(|it| self.is(&it.identity))
     }
 
+    /// Whether its identity is a label of swarmlet's. That of any other volume is `INODE-BIRTH`, or empty.
+    pub(crate) fn is_created_by_swarmlet(&self) -> bool {
+        !self.identity.is_empty() && !self.identity.contains('-')
+    }
+
     /// Whether this is the volume for which `identity` was recorded. If none could be recorded, the name must do.
     #[must_use]
     pub fn is(&self, identity: &str) -> bool {

@@ -7,7 +7,7 @@
 //! |---|---|
 //! | those that read only the state and the time | after a change of the state, or at a [deadline](next_deadline) |
 //! | those that read what the leader has [`Heard`], and the verdicts of deployments | in every round: silence causes no event |
-//! | chores: scaling tasks and hosts, and removing unused images, certificates and ended self-tests | once a second |
+//! | chores: scaling tasks and hosts, and removing unused images, certificates, ended self-tests and expired stacks | once a second |
 //!
 //! # Deciders outside the round
 //!
@@ -42,7 +42,7 @@ use crate::state::State;
 use crate::{
     certificates, deployment, diagnosis, drain, files, handover, hosts, images, leader, liveness,
     networks, notices, operations, orchestrator, primary, rebalance, rejoin, release, scheduler,
-    selftest, triggers, wal,
+    selftest, stacks, triggers, wal,
 };
 
 pub use deadline::next_deadline;
@@ -87,6 +87,7 @@ pub struct Rounds {
     autoscaler: Autoscaler,
     requests: RequestMonitor,
     host_scaler: hosts::HostScaler,
+    countdown: stacks::Countdown,
 }
 
 /// The last state for which the deciders that read only the state had nothing to do. They read all tasks, so an idle
@@ -114,6 +115,7 @@ impl Rounds {
             autoscaler: Autoscaler::default(),
             requests: RequestMonitor::default(),
             host_scaler: hosts::HostScaler::default(),
+            countdown: stacks::Countdown::default(),
         }
     }
 
@@ -160,6 +162,8 @@ impl Rounds {
             add(&mut all, self.autoscaler.decide(state, &heard.cpu, now));
             add(&mut all, tidy(state, now));
             add(&mut all, selftest::clean_up(state, now));
+            add(&mut all, self.countdown.decide(state, leader_for));
+            add(&mut all, stacks::clean_up(state, now));
             add(&mut all, hosts::mark(state));
             if !all
                 .iter()

@@ -81,6 +81,9 @@ pub(crate) const DEPOSED_PRIMARIES: u32 = 6;
 /// The schema in which a volume remembers the copy of its lost host.
 pub(crate) const ABANDONED_COPIES: u32 = 6;
 
+/// The schema in which stacks have instances, which can expire.
+pub(crate) const STACK_INSTANCES: u32 = 6;
+
 /// Whether every manager applies the rules that came with this schema.
 pub(crate) fn is_in_force(state: &State, schema: u32) -> bool {
     let cluster = state.cluster();

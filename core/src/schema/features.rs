@@ -1,7 +1,7 @@
 //! The list of features that wait for an upgrade.
 
 use super::{
-    Asked, DEPLOYMENTS, FACTS, Feature, LIVE_BACKUPS, LOCAL_PATHS, ORIGINS, PORT_HISTORY,
+    Asked, DEPLOYMENTS, FACTS, Feature, LIVE_BACKUPS, LOCAL_PATHS, ORIGINS, PORT_HISTORY, PREVIEWS,
     PROPERTIES, RECOVERY, RESTORES, SIDECAR_VOLUMES, VOLUME_FILES,
 };
 use crate::command::Command;
@@ -20,6 +20,13 @@ pub const FEATURES: &[Feature] = &[
                 .is_some_and(|schedule| !schedule.wal.is_empty()),
             _ => false,
         },
+    },
+    PREVIEWS,
+    // Only managers see them, and only an instance gets such a command.
+    Feature {
+        name: "the instances of stacks",
+        schema: crate::rules::STACK_INSTANCES,
+        is_used: |asked| matches!(asked, Asked::Command(Command::StepStack(_))),
     },
     LIVE_BACKUPS,
     PROPERTIES,

@@ -19,8 +19,8 @@ use std::fmt;
 
 use crate::command::Command;
 use crate::model::{
-    BackupMethod, Cluster, NetworkSpec, Node, NodeDescription, NodeSpec, NodeState, Origins,
-    ProblemKind, ServiceSpec, TaskStatus,
+    BackupMethod, Cluster, ExpiryChange, NetworkSpec, Node, NodeDescription, NodeSpec, NodeState,
+    Origins, ProblemKind, ServiceSpec, TaskStatus,
 };
 use crate::state::State;
 pub use features::FEATURES;
@@ -287,6 +287,26 @@ const LIVE_BACKUPS: Feature = Feature {
         }
     },
 };
+
+/// An older node gives some volumes no identity of swarmlet's, so an expiry would leave them behind.
+const PREVIEWS: Feature = Feature {
+    name: "`stack deploy --expires`",
+    schema: crate::rules::STACK_INSTANCES,
+    is_used: |asked| match asked {
+        Asked::Command(Command::StartDeployment(new)) => {
+            matches!(new.expiry, ExpiryChange::After(_))
+        }
+        _ => false,
+    },
+};
+
+/// Checks whether stacks can expire.
+///
+/// # Errors
+/// [`NotYet`] names the nodes to upgrade.
+pub fn check_previews(state: &State) -> Result<(), NotYet> {
+    check_nodes(state, Gate::Feature(PREVIEWS))
+}
 
 const PROPERTIES: Feature = Feature {
     name: "a placeholder for a label or a platform",

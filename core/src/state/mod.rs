@@ -6,6 +6,7 @@ mod load;
 mod mark;
 mod notifier;
 mod operations;
+mod stacks;
 mod tasks;
 mod volumes;
 
@@ -50,6 +51,7 @@ pub struct State {
     pub(crate) services: BTreeMap<ServiceId, Arc<Service>>,
     pub(crate) deployments: BTreeMap<DeploymentId, Arc<Deployment>>,
     pub(crate) staged: BTreeMap<DeploymentId, Arc<Staged>>,
+    pub(crate) stacks: BTreeMap<DeploymentId, Arc<crate::model::StackInstance>>,
     tasks: Tasks,
 }
 

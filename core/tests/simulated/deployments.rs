@@ -264,6 +264,7 @@ pub(crate) fn start(
         restores: None,
         rolls_back: false,
         patience: PATIENCE,
+        expiry: swarmlet_core::model::ExpiryChange::Renew,
     };
     edit(&mut new);
     let now = simulation.time();

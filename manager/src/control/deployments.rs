@@ -158,6 +158,7 @@ impl ControlService {
             return Ok(());
         }
         let mut random = Random::new(random::seed().map_err(status::of_randomness)?);
+        super::stacks::check_expiry(&state, &new.stack, new.expiry)?;
         let (restores, changes) = make(&state, &mut random)?;
         // Another stack may have started since the changes were read.
         let staged = state
@@ -349,6 +350,7 @@ fn new_deployment(
         restores: None,
         rolls_back: start.rolls_back,
         patience: Duration::from_nanos(start.patience_ns),
+        expiry: swarmlet_proto::expiry_change(start.lifetime_ns),
     }
 }
 

@@ -25,6 +25,7 @@ mod releases;
 pub(crate) mod resolve;
 mod services;
 mod specs;
+mod stacks;
 #[cfg(test)]
 mod tests;
 mod update;
@@ -484,6 +485,24 @@ impl Control for ControlService {
     ) -> Answer<v1::RequireVolumesResponse> {
         self.require(request.get_ref()).await?;
         Ok(Response::new(v1::RequireVolumesResponse {}))
+    }
+
+    async fn list_stacks(
+        &self,
+        request: Request<v1::ListStacksRequest>,
+    ) -> Answer<v1::ListStacksResponse> {
+        let state = readable(&self.raft, &request).await?;
+        stacks::list(&state, request.get_ref(), self.raft.now()).map(Response::new)
+    }
+
+    async fn delete_stack(
+        &self,
+        request: Request<v1::DeleteStackRequest>,
+    ) -> Answer<v1::DeleteStackResponse> {
+        if let Some(command) = stacks::deletion(&*self.current().await?, request.get_ref())? {
+            self.propose(command).await?;
+        }
+        Ok(Response::new(v1::DeleteStackResponse {}))
     }
 
     async fn assess_losses(

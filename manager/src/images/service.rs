@@ -7,8 +7,11 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use swarmlet_core::images::{self, COPIES, ImageError, LEASE, Removal};
-use swarmlet_core::model::{Digest, ImageChange, ImageContent, Node, NodeId, StoredImage};
+use swarmlet_core::model::{
+    Digest, ImageChange, ImageContent, Node, NodeId, StackBuild, StoredImage,
+};
 use swarmlet_core::state::State;
+use swarmlet_core::{schema, stacks};
 use swarmlet_proto::v1;
 use swarmlet_proto::v1::images_server::Images;
 use tokio::time::timeout;
@@ -76,6 +79,9 @@ impl Images for ImageStore {
         let changed = state
             .image_named(&name)
             .is_none_or(|it| it.content != content);
+        if let Some(build) = &built_by {
+            check_build(&state, build, &name)?;
+        }
         let put = command(ImageChange::Put {
             name,
             content,
@@ -145,6 +151,13 @@ impl ImageStore {
             bytes: removal.bytes,
         }))
     }
+}
+
+fn check_build(state: &State, build: &StackBuild, name: &str) -> Result<()> {
+    if build.is_preview {
+        schema::check_previews(state).map_err(|error| status::of_feature(&error))?;
+    }
+    stacks::check_build(state, build, name).map_err(Status::failed_precondition)
 }
 
 fn is_held(state: &State, listings: &[Listing<'_>], digest: &Digest) -> bool {

@@ -82,6 +82,11 @@ pub(crate) async fn run(raft: Raft, stop: CancellationToken) {
 /// URL, nothing is sent. Repeated failures of the same `what` do not flood the receiver.
 pub(crate) async fn failed(raft: &Raft, kind: OperationKind, what: &str, reason: &str) {
     tracing::error!(what, reason, "a {kind} has failed");
+    let state = raft.state();
+    let mut words = what.split(' ');
+    if words.any(|name| swarmlet_core::stacks::is_volume_of_preview(&state, name)) {
+        return;
+    }
     let note =
         |it: &mut Notifier, _: &State| notifications::failed(it, kind, what, reason, raft.now());
     if let Err(refused) = edit(raft, note).await {

@@ -1,6 +1,7 @@
 //! Looks at what the destination has. `backup_schedule/destination.rs` in `core` has the design.
 
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use swarmlet_aws::store::Store;
@@ -8,7 +9,7 @@ use swarmlet_core::backup_schedule::{Mounts, Observation, due};
 use swarmlet_core::model::{BackupSchedule, Location, Node};
 use swarmlet_core::state::State;
 use tokio::fs;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{Mutex, mpsc, oneshot};
 use tokio::time::timeout;
 
 use super::attempt::Failure;
@@ -25,15 +26,28 @@ const MAX_WAITING: usize = 16;
 /// Lets commands ask for a check. The task that makes the sets carries it out, so that no listing overlaps an attempt, and
 /// a file server that hangs holds one thread.
 #[derive(Clone)]
-pub(crate) struct DestinationChecks(mpsc::Sender<oneshot::Sender<()>>);
+pub(crate) struct DestinationChecks {
+    requests: mpsc::Sender<oneshot::Sender<()>>,
+    /// An attempt holds it, and so does a user's removal of a set.
+    pub(super) sets: Arc<Mutex<()>>,
+}
 
 /// The commands that wait for a check. Dropping a sender ends the wait.
-pub(crate) struct CheckRequests(pub(super) mpsc::Receiver<oneshot::Sender<()>>);
+pub(crate) struct CheckRequests {
+    pub(super) waiting: mpsc::Receiver<oneshot::Sender<()>>,
+    /// See [`DestinationChecks::sets`].
+    pub(super) sets: Arc<Mutex<()>>,
+}
 
 impl DestinationChecks {
     pub(crate) fn new() -> (Self, CheckRequests) {
-        let (sender, receiver) = mpsc::channel(MAX_WAITING);
-        (Self(sender), CheckRequests(receiver))
+        let (requests, waiting) = mpsc::channel(MAX_WAITING);
+        let sets = Arc::<Mutex<()>>::default();
+        let checks = Self {
+            requests,
+            sets: sets.clone(),
+        };
+        (checks, CheckRequests { waiting, sets })
     }
 
     /// Returns when the state says what the destination has, or after a short wait.
@@ -42,7 +56,7 @@ impl DestinationChecks {
         // An attempt begins with a check.
         let is_idle = state.backup_schedule().is_some() && due(&state, raft.now()).is_none();
         let (done, finished) = oneshot::channel();
-        if is_idle && leads(raft) && self.0.try_send(done).is_ok() {
+        if is_idle && leads(raft) && self.requests.try_send(done).is_ok() {
             // Without a result, the caller shows that of the last check.
             drop(timeout(CHECK_WAIT, finished).await);
         }

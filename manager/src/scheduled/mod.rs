@@ -3,6 +3,7 @@
 mod attempt;
 mod destination;
 mod record;
+mod removal;
 mod service;
 mod volumes;
 
@@ -49,7 +50,8 @@ pub(crate) async fn run(
         loop {
             let mut waiting = Vec::new();
             let end = beat::next(ROUND).deadline();
-            if timeout_at(end, requests.0.recv_many(&mut waiting, usize::MAX)).await == Ok(0) {
+            if timeout_at(end, requests.waiting.recv_many(&mut waiting, usize::MAX)).await == Ok(0)
+            {
                 return;
             }
             let (state, now) = (raft.state(), raft.now());
@@ -68,7 +70,10 @@ pub(crate) async fn run(
                     Ok(())
                 }
                 Some(Due::Begin) => begin(&raft).await,
-                Some(Due::Continue(set)) => attempt(&raft, &volumes, &images, set).await,
+                Some(Due::Continue(set)) => {
+                    let _exclusive = requests.sets.lock().await;
+                    attempt(&raft, &volumes, &images, set).await
+                }
             };
             if let Err(status) = recorded {
                 tracing::warn!(

@@ -155,6 +155,18 @@ impl BackupSchedules for ScheduleService {
         Ok(Response::new(v1::RequestBackupResponse { set_ms: set.0 }))
     }
 
+    async fn remove_backup_set(
+        &self,
+        request: Request<v1::RemoveBackupSetRequest>,
+    ) -> Result<Response<v1::RemoveBackupSetResponse>, Status> {
+        let answer = self.remove_set(request.into_inner()).await?;
+        if answer.is_removed {
+            // Volumes must no longer show a backup that is gone.
+            self.1.ask(&self.0).await;
+        }
+        Ok(Response::new(answer))
+    }
+
     async fn try_bucket(
         &self,
         _: Request<v1::TryBucketRequest>,
@@ -185,13 +197,8 @@ impl BackupSchedules for ScheduleService {
                     "there are no scheduled backups: specify the backup location to list",
                 ));
             }
-            (given, _) => location(given)?,
+            (given, _) => absolute_location(given)?,
         };
-        if !place.is_bucket() && !place.name().starts_with('/') {
-            return Err(Status::invalid_argument(format!(
-                "invalid directory {place}: expected an absolute path on the leader"
-            )));
-        }
         let store = Store::from_environment().impatient();
         let sets = within_deadline(&place, store.sets(&place)).await?;
         let sets = sets.iter().map(listed).collect();
@@ -209,7 +216,7 @@ impl ScheduleService {
         }
     }
 
-    async fn state(&self) -> Result<Arc<State>, Status> {
+    pub(super) async fn state(&self) -> Result<Arc<State>, Status> {
         let state = self.0.linearizable().await;
         state.map_err(|error| status::of_read(&error))
     }
@@ -273,7 +280,7 @@ async fn try_out(probe: &Location) -> Result<(), StoreError> {
     store.discard_unfinished(probe).await
 }
 
-async fn within_deadline<T, E: Display>(
+pub(super) async fn within_deadline<T, E: Display>(
     place: &Location,
     work: impl Future<Output = Result<T, E>>,
 ) -> Result<T, Status> {
@@ -291,6 +298,16 @@ async fn within_deadline<T, E: Display>(
 fn location(text: &str) -> Result<Location, Status> {
     let parsed = text.parse::<Location>();
     parsed.map_err(|error| Status::invalid_argument(error.to_string()))
+}
+
+pub(super) fn absolute_location(text: &str) -> Result<Location, Status> {
+    let place = location(text)?;
+    if !place.is_bucket() && !place.name().starts_with('/') {
+        return Err(Status::invalid_argument(format!(
+            "invalid directory {place}: expected an absolute path on the leader"
+        )));
+    }
+    Ok(place)
 }
 
 fn listed(set: &BackupSet) -> v1::ListedBackupSet {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use swarmlet_archive::sealed::Key;
 use swarmlet_aws::store::Store;
-use swarmlet_core::backup_schedule::{planned, recorded_backup, usual_place};
+use swarmlet_core::backup_schedule::{marked, recorded_backup, usual_place};
 use swarmlet_core::backup_sets::{self, Item};
 use swarmlet_core::command::Command;
 use swarmlet_core::losses::Request as LossRequest;
@@ -143,7 +143,9 @@ async fn back_up(volumes: Volumes, mut link: Link, is_live: bool) -> Result<v1::
         asked.name = backup_name(&state, &asked.name);
     }
     let mut dump = asked.dump.map(|it| Dump::new(&it, asked.load.as_deref()));
-    if let Some(BackupMethod::Dump(mark)) = planned(&state).remove(&asked.name)
+    let mut marks = marked(&state).into_iter();
+    if let Some((_, BackupMethod::Dump(mark))) =
+        marks.rfind(|(name, _)| backup_name(&state, name) == asked.name)
         && let Some(dump) = dump.as_mut().filter(|it| it.command == mark.command)
     {
         dump.load = dump.load.take().or(mark.load);

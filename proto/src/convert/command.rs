@@ -225,6 +225,7 @@ impl From<&Command> for v1::Command {
             Command::DiscardStaged { id } => Kind::DiscardStaged(id.to_string()),
             Command::StartDeployment(new) => Kind::StartDeployment(new.as_ref().into()),
             Command::EndDeployment(end) => Kind::EndDeployment(end.as_ref().into()),
+            Command::StepStack(step) => Kind::StepStack(step.into()),
             Command::ForgetStack { stack } => Kind::ForgetStack(stack.clone()),
             Command::CreateTask { task } => Kind::CreateTask(task.as_ref().into()),
             Command::AssignTask { id, expected, node } => Kind::AssignTask(v1::AssignTask {
@@ -389,6 +390,7 @@ impl TryFrom<Kind> for Command {
             },
             Kind::StartDeployment(m) => Self::StartDeployment(Box::new(m.try_into()?)),
             Kind::EndDeployment(m) => Self::EndDeployment(Box::new(m.try_into()?)),
+            Kind::StepStack(step) => Self::StepStack(step.try_into()?),
             Kind::ForgetStack(stack) => Self::ForgetStack { stack },
             Kind::CreateNetwork(m) => Self::CreateNetwork {
                 id: id("id", &m.id, NetworkId::parse)?,

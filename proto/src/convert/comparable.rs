@@ -188,6 +188,9 @@ const LATER: &[(u32, &Path)] = &[
     // deployments.provenance and images.built_by
     (3, &[900, 30]),
     (3, &[230, 6]),
+    // stacks, and images.built_by.is_preview
+    (6, &[970]),
+    (6, &[230, 6, 970]),
     // blobs.saved_in
     (3, &[231, 470]),
     // tasks.status.container.probed and memory_kill_ms

@@ -40,7 +40,7 @@ settings!(Provenance);
 record!(Failure { service, reason; task = task_id });
 record!(Applied { kind, name, action });
 record!(Staged { id, changes; at = at_ms });
-record!(NewDeployment { id, stack, number, user, provenance, changes, restores, rolls_back; patience = patience_ns });
+record!(NewDeployment { id, stack, number, user, provenance, changes, restores, rolls_back; patience = patience_ns, expiry = lifetime_ns });
 record!(DeploymentEnd {
     id,
     failure,

@@ -11,6 +11,7 @@ record!(Restoration {
     volumes,
     account,
     blobs,
+    stacks,
     certificates
 });
 record!(Returning { set, volumes });

@@ -2,8 +2,8 @@
 
 use prost::Message;
 use swarmlet_core::model::{
-    Blob, Certificate, Cluster, Deployment, Network, Node, NodeVolumes, Operation, Service, Staged,
-    StoredFile, StoredImage, Task, Timestamp, Version, Volume,
+    Blob, Certificate, Cluster, Deployment, Network, Node, NodeVolumes, Operation, Service,
+    StackInstance, Staged, StoredFile, StoredImage, Task, Timestamp, Version, Volume,
 };
 use swarmlet_core::state::State;
 
@@ -38,6 +38,7 @@ pub fn encode_snapshot(state: &State) -> Vec<u8> {
         acme_account: state.acme_account().map(Into::into),
         certificates: state.certificates().map(Into::into).collect(),
         deployments: state.deployments().map(Into::into).collect(),
+        stacks: state.stacks().map(Into::into).collect(),
         staged: state.all_staged().map(Into::into).collect(),
     };
     snapshot.encode_to_vec()
@@ -98,6 +99,9 @@ pub fn decode_snapshot(bytes: &[u8]) -> Result<State> {
     let account = optional("acme_account", snapshot.acme_account)?;
     let state = state.with_certificates(account, certificates);
     let state = state.with_deployments(deployments, staged);
+    let stacks: Vec<StackInstance> = list("stacks", snapshot.stacks)?;
+    sorted("stacks", stacks.iter().map(|stack| &stack.id))?;
+    let state = state.with_stacks(stacks);
     Ok(state.at(Timestamp(snapshot.time_ms)))
 }
 

@@ -22,7 +22,7 @@ record!(StoredImage {
 record!(Blob { digest, bytes, holders, saved_in; leased_until = leased_until_ms });
 record!(SavedBlobs { folder, digests });
 record!(BlobCopy { digest, bytes; node = node_id });
-record!(StackBuild { stack; began_at = began_at_ms });
+record!(StackBuild { stack, is_preview; began_at = began_at_ms });
 nested!(ImageContent, ImageVariant, SavedBlobs, StackBuild);
 
 impl Field<String> for Digest {

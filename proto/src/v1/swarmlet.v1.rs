@@ -5505,6 +5505,32 @@ pub struct ListedBackupSet {
 pub struct TryBucketRequest {}
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TryBucketResponse {}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RemoveBackupSetRequest {
+    /// Its location, or its name at the destination.
+    #[prost(string, tag = "1")]
+    pub set: ::prost::alloc::string::String,
+    /// The set is removed only if this has all its losses. Absent: the call only names them.
+    #[prost(message, optional, tag = "2")]
+    pub accepted: ::core::option::Option<AcceptedLosses>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AcceptedLosses {
+    #[prost(string, repeated, tag = "1")]
+    pub losses: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RemoveBackupSetResponse {
+    #[prost(string, tag = "1")]
+    pub location: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub name: ::prost::alloc::string::String,
+    /// The last backups in it.
+    #[prost(string, repeated, tag = "3")]
+    pub losses: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(bool, tag = "4")]
+    pub is_removed: bool,
+}
 /// Generated client implementations.
 pub mod backup_schedules_client {
     #![allow(
@@ -5699,6 +5725,32 @@ pub mod backup_schedules_client {
                 .insert(GrpcMethod::new("swarmlet.v1.BackupSchedules", "ListBackups"));
             self.inner.unary(req, path, codec).await
         }
+        pub async fn remove_backup_set(
+            &mut self,
+            request: impl tonic::IntoRequest<super::RemoveBackupSetRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RemoveBackupSetResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarmlet.v1.BackupSchedules/RemoveBackupSet",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new("swarmlet.v1.BackupSchedules", "RemoveBackupSet"),
+                );
+            self.inner.unary(req, path, codec).await
+        }
         /// Writes, reads, lists and removes a small object in the bucket of scheduled backups. Fails with the reason.
         pub async fn try_bucket(
             &mut self,
@@ -5767,6 +5819,13 @@ pub mod backup_schedules_server {
             request: tonic::Request<super::ListBackupsRequest>,
         ) -> std::result::Result<
             tonic::Response<super::ListBackupsResponse>,
+            tonic::Status,
+        >;
+        async fn remove_backup_set(
+            &self,
+            request: tonic::Request<super::RemoveBackupSetRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RemoveBackupSetResponse>,
             tonic::Status,
         >;
         /// Writes, reads, lists and removes a small object in the bucket of scheduled backups. Fails with the reason.
@@ -6023,6 +6082,52 @@ pub mod backup_schedules_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ListBackupsSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/swarmlet.v1.BackupSchedules/RemoveBackupSet" => {
+                    #[allow(non_camel_case_types)]
+                    struct RemoveBackupSetSvc<T: BackupSchedules>(pub Arc<T>);
+                    impl<
+                        T: BackupSchedules,
+                    > tonic::server::UnaryService<super::RemoveBackupSetRequest>
+                    for RemoveBackupSetSvc<T> {
+                        type Response = super::RemoveBackupSetResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::RemoveBackupSetRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as BackupSchedules>::remove_backup_set(&inner, request)
+                                    .await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = RemoveBackupSetSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
@@ -6547,6 +6652,9 @@ pub struct StackBuild {
     pub stack: ::prost::alloc::string::String,
     #[prost(uint64, tag = "2")]
     pub began_at_ms: u64,
+    /// Schema 6.
+    #[prost(bool, tag = "970")]
+    pub is_preview: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Blob {
@@ -11412,6 +11520,9 @@ pub struct NewDeployment {
     pub patience_ns: u64,
     #[prost(message, optional, tag = "30")]
     pub provenance: ::core::option::Option<Provenance>,
+    /// Schema 6. Absent: the expiry is renewed, if there is one. Zero lifts it.
+    #[prost(uint64, optional, tag = "970")]
+    pub lifetime_ns: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DeploymentEnd {
@@ -12838,6 +12949,158 @@ pub mod notifications_server {
         const NAME: &'static str = SERVICE_NAME;
     }
 }
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct StackInstance {
+    #[prost(string, tag = "1")]
+    pub id: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(enumeration = "StackPhase", tag = "3")]
+    pub phase: i32,
+    #[prost(uint64, tag = "4")]
+    pub since_ms: u64,
+    #[prost(uint64, optional, tag = "5")]
+    pub ended_at_ms: ::core::option::Option<u64>,
+    #[prost(uint64, tag = "6")]
+    pub built_until_ms: u64,
+    #[prost(message, optional, tag = "7")]
+    pub expiry: ::core::option::Option<Expiry>,
+    #[prost(message, repeated, tag = "8")]
+    pub volumes: ::prost::alloc::vec::Vec<CreatedVolume>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Expiry {
+    #[prost(uint64, tag = "1")]
+    pub lifetime_ns: u64,
+    #[prost(uint64, tag = "2")]
+    pub remaining_ns: u64,
+    #[prost(uint64, tag = "3")]
+    pub counted_at_ms: u64,
+    #[prost(uint64, tag = "4")]
+    pub renewed: u64,
+    #[prost(bool, tag = "5")]
+    pub is_suspended: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CreatedVolume {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub node_id: ::prost::alloc::string::String,
+    #[prost(string, optional, tag = "3")]
+    pub identity: ::core::option::Option<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct StackStep {
+    #[prost(string, tag = "1")]
+    pub id: ::prost::alloc::string::String,
+    #[prost(oneof = "stack_step::Action", tags = "2, 3, 4, 5, 6")]
+    pub action: ::core::option::Option<stack_step::Action>,
+}
+/// Nested message and enum types in `StackStep`.
+pub mod stack_step {
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Action {
+        #[prost(message, tag = "2")]
+        CountDown(super::StackCountDown),
+        /// Whether routes of other stacks may become public.
+        #[prost(bool, tag = "3")]
+        Delete(bool),
+        /// The name of a volume.
+        #[prost(string, tag = "4")]
+        Keep(::prost::alloc::string::String),
+        #[prost(bool, tag = "5")]
+        Finish(bool),
+        #[prost(bool, tag = "6")]
+        Forget(bool),
+    }
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct StackCountDown {
+    #[prost(uint64, tag = "1")]
+    pub renewed: u64,
+    #[prost(uint64, tag = "2")]
+    pub remaining_ns: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListStacksRequest {
+    /// The name of a stack, or the identifier of an instance. Absent: all instances.
+    #[prost(string, optional, tag = "1")]
+    pub name: ::core::option::Option<::prost::alloc::string::String>,
+    /// Fails unless a deployment under that name can have an expiry.
+    #[prost(bool, tag = "2")]
+    pub checks_expiry: bool,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListStacksResponse {
+    #[prost(message, repeated, tag = "1")]
+    pub stacks: ::prost::alloc::vec::Vec<StackInstance>,
+    /// For a request with a name: what the deletion of the instance has yet to remove.
+    #[prost(message, repeated, tag = "2")]
+    pub remaining: ::prost::alloc::vec::Vec<StackObject>,
+    /// By the cluster's clock.
+    #[prost(uint64, tag = "3")]
+    pub now_ms: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct StackObject {
+    /// `service`, `network`, `secret`, `config`, `image` or `volume`.
+    #[prost(string, tag = "1")]
+    pub kind: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub host: ::prost::alloc::string::String,
+    #[prost(bool, tag = "4")]
+    pub is_deferred: bool,
+    #[prost(string, tag = "5")]
+    pub error: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DeleteStackRequest {
+    /// The identifier of the instance. A name might mean a later one.
+    #[prost(string, tag = "1")]
+    pub id: ::prost::alloc::string::String,
+    #[prost(bool, tag = "2")]
+    pub allow_unguarded: bool,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DeleteStackResponse {}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum StackPhase {
+    Unspecified = 0,
+    Running = 1,
+    Removed = 2,
+    Deleting = 3,
+    Deleted = 4,
+}
+impl StackPhase {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "STACK_PHASE_UNSPECIFIED",
+            Self::Running => "STACK_PHASE_RUNNING",
+            Self::Removed => "STACK_PHASE_REMOVED",
+            Self::Deleting => "STACK_PHASE_DELETING",
+            Self::Deleted => "STACK_PHASE_DELETED",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "STACK_PHASE_UNSPECIFIED" => Some(Self::Unspecified),
+            "STACK_PHASE_RUNNING" => Some(Self::Running),
+            "STACK_PHASE_REMOVED" => Some(Self::Removed),
+            "STACK_PHASE_DELETING" => Some(Self::Deleting),
+            "STACK_PHASE_DELETED" => Some(Self::Deleted),
+            _ => None,
+        }
+    }
+}
 /// One log entry.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Proposal {
@@ -12864,7 +13127,7 @@ pub struct Proposal {
 pub struct Command {
     #[prost(
         oneof = "command::Kind",
-        tags = "1, 2, 3, 160, 4, 620, 120, 230, 150, 460, 485, 151, 152, 459, 10, 11, 12, 13, 14, 15, 16, 40, 800, 801, 802, 400, 401, 450, 451, 452, 453, 500, 140, 141, 100, 101, 102, 700, 701, 20, 21, 22, 23, 590, 24, 25, 26, 600, 440, 441, 340, 380, 520, 803, 900, 901, 902, 903, 904, 30, 31, 32, 33, 34, 35, 36, 60, 61, 62, 63"
+        tags = "1, 2, 3, 160, 4, 620, 120, 230, 150, 460, 485, 151, 152, 459, 10, 11, 12, 13, 14, 15, 16, 40, 800, 801, 802, 400, 401, 450, 451, 452, 453, 500, 140, 141, 100, 101, 102, 700, 701, 20, 21, 22, 23, 590, 24, 25, 26, 600, 440, 441, 340, 380, 520, 803, 900, 901, 902, 903, 904, 970, 30, 31, 32, 33, 34, 35, 36, 60, 61, 62, 63"
     )]
     pub kind: ::core::option::Option<command::Kind>,
 }
@@ -12993,6 +13256,8 @@ pub mod command {
         /// The name of a stack.
         #[prost(string, tag = "904")]
         ForgetStack(::prost::alloc::string::String),
+        #[prost(message, tag = "970")]
+        StepStack(super::StackStep),
         #[prost(message, tag = "30")]
         CreateTask(super::CreateTask),
         #[prost(message, tag = "31")]
@@ -13056,6 +13321,9 @@ pub struct Restoration {
     /// Schema 3.
     #[prost(message, repeated, tag = "470")]
     pub blobs: ::prost::alloc::vec::Vec<SavedBlobs>,
+    /// Schema 6.
+    #[prost(message, repeated, tag = "970")]
+    pub stacks: ::prost::alloc::vec::Vec<StackInstance>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RaiseSchema {
@@ -13377,6 +13645,8 @@ pub struct Snapshot {
     pub deployments: ::prost::alloc::vec::Vec<Deployment>,
     #[prost(message, repeated, tag = "901")]
     pub staged: ::prost::alloc::vec::Vec<Staged>,
+    #[prost(message, repeated, tag = "970")]
+    pub stacks: ::prost::alloc::vec::Vec<StackInstance>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AutoscaleService {
@@ -14964,6 +15234,9 @@ pub struct DeploymentStart {
     pub patience_ns: u64,
     #[prost(message, optional, tag = "4")]
     pub provenance: ::core::option::Option<Provenance>,
+    /// As in `NewDeployment`. An older leader ignores it, so ask `ListStacks` first.
+    #[prost(uint64, optional, tag = "970")]
+    pub lifetime_ns: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RollbackStackRequest {
@@ -15475,6 +15748,8 @@ pub enum AssessedAction {
     GiveUpVolume = 8,
     UseCopy = 9,
     RemoveCopy = 10,
+    RemoveStack = 11,
+    DeleteStack = 12,
 }
 impl AssessedAction {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -15494,6 +15769,8 @@ impl AssessedAction {
             Self::GiveUpVolume => "ASSESSED_ACTION_GIVE_UP_VOLUME",
             Self::UseCopy => "ASSESSED_ACTION_USE_COPY",
             Self::RemoveCopy => "ASSESSED_ACTION_REMOVE_COPY",
+            Self::RemoveStack => "ASSESSED_ACTION_REMOVE_STACK",
+            Self::DeleteStack => "ASSESSED_ACTION_DELETE_STACK",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -15510,6 +15787,8 @@ impl AssessedAction {
             "ASSESSED_ACTION_GIVE_UP_VOLUME" => Some(Self::GiveUpVolume),
             "ASSESSED_ACTION_USE_COPY" => Some(Self::UseCopy),
             "ASSESSED_ACTION_REMOVE_COPY" => Some(Self::RemoveCopy),
+            "ASSESSED_ACTION_REMOVE_STACK" => Some(Self::RemoveStack),
+            "ASSESSED_ACTION_DELETE_STACK" => Some(Self::DeleteStack),
             _ => None,
         }
     }
@@ -15983,6 +16262,55 @@ pub mod control_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("swarmlet.v1.Control", "ListDeployments"));
+            self.inner.unary(req, path, codec).await
+        }
+        pub async fn list_stacks(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListStacksRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListStacksResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarmlet.v1.Control/ListStacks",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("swarmlet.v1.Control", "ListStacks"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Begins to remove a stack with the volumes and images that it has created. The leader does the rest.
+        pub async fn delete_stack(
+            &mut self,
+            request: impl tonic::IntoRequest<super::DeleteStackRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::DeleteStackResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarmlet.v1.Control/DeleteStack",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("swarmlet.v1.Control", "DeleteStack"));
             self.inner.unary(req, path, codec).await
         }
         /// Tells whether services, or those of a deployment, run as specified.
@@ -16609,6 +16937,21 @@ pub mod control_server {
             request: tonic::Request<super::ListDeploymentsRequest>,
         ) -> std::result::Result<
             tonic::Response<super::ListDeploymentsResponse>,
+            tonic::Status,
+        >;
+        async fn list_stacks(
+            &self,
+            request: tonic::Request<super::ListStacksRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListStacksResponse>,
+            tonic::Status,
+        >;
+        /// Begins to remove a stack with the volumes and images that it has created. The leader does the rest.
+        async fn delete_stack(
+            &self,
+            request: tonic::Request<super::DeleteStackRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::DeleteStackResponse>,
             tonic::Status,
         >;
         /// Tells whether services, or those of a deployment, run as specified.
@@ -17549,6 +17892,96 @@ pub mod control_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ListDeploymentsSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/swarmlet.v1.Control/ListStacks" => {
+                    #[allow(non_camel_case_types)]
+                    struct ListStacksSvc<T: Control>(pub Arc<T>);
+                    impl<
+                        T: Control,
+                    > tonic::server::UnaryService<super::ListStacksRequest>
+                    for ListStacksSvc<T> {
+                        type Response = super::ListStacksResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ListStacksRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Control>::list_stacks(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ListStacksSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/swarmlet.v1.Control/DeleteStack" => {
+                    #[allow(non_camel_case_types)]
+                    struct DeleteStackSvc<T: Control>(pub Arc<T>);
+                    impl<
+                        T: Control,
+                    > tonic::server::UnaryService<super::DeleteStackRequest>
+                    for DeleteStackSvc<T> {
+                        type Response = super::DeleteStackResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::DeleteStackRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Control>::delete_stack(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = DeleteStackSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

@@ -27,10 +27,10 @@ pub(super) static MESSAGES: &[&[(u32, Rule)]] = &[
     &[(1, Message(21)), (2, Message(21))], // ResourceRequirements
     &[(1, Shown), (2, Shown), (10, Shown)], // Resources
     &[(1, Shown), (2, Shown), (3, Shown), (4, Shown)], // RestartPolicy
-    &[(1, Message(24)), (11, Shown), (12, Shown), (13, Message(95))], // Placement
+    &[(1, Message(24)), (11, Shown), (12, Shown), (13, Message(99))], // Placement
     &[(1, Hidden), (2, Shown), (3, Hidden)], // Constraint
     &[(1, Shown), (2, Hidden)], // Attachment
-    &[(1, Shown), (2, Hidden), (3, Hidden), (4, Hidden), (5, Labels), (6, Message(27)), (9, Message(31)), (12, Message(36)), (30, Message(41)), (230, Message(145)), (300, Message(30)), (340, Message(95)), (450, Message(35)), (451, Message(35)), (550, Message(28))], // ContainerSpec
+    &[(1, Shown), (2, Hidden), (3, Hidden), (4, Hidden), (5, Labels), (6, Message(27)), (9, Message(31)), (12, Message(36)), (30, Message(41)), (230, Message(149)), (300, Message(30)), (340, Message(99)), (450, Message(35)), (451, Message(35)), (550, Message(28))], // ContainerSpec
     &[(1, Hidden), (2, Hidden), (3, Hidden), (4, Hidden), (5, Shown), (6, Shown), (190, Hidden), (480, Hidden)], // ContainerSettings
     &[(1, Hidden), (2, Hidden), (3, Hidden), (8, Hidden), (11, Message(29))], // EngineOptions
     &[(1, Shown), (2, Shown), (3, Shown), (4, Shown), (5, Shown), (6, Shown), (7, Shown), (8, Hidden), (9, Hidden), (10, Hidden), (11, Hidden), (20, Shown)], // EngineSettings
@@ -83,33 +83,37 @@ pub(super) static MESSAGES: &[&[(u32, Rule)]] = &[
     &[(1, Shown), (2, Shown), (3, Shown), (4, Shown)], // RestartHistory
     &[(1, Message(78))], // ListDeploymentsResponse
     &[(1, Message(79)), (2, Values(&Prose))], // DeploymentView
-    &[(1, Shown), (2, Shown), (3, Shown), (4, Shown), (5, Shown), (6, Shown), (7, Shown), (8, Message(81)), (9, Shown), (10, Shown), (11, Shown), (12, Message(0)), (14, Message(82)), (15, Shown), (16, Message(0)), (30, Message(80))], // Deployment
+    &[(1, Shown), (2, Shown), (3, Shown), (4, Shown), (5, Shown), (6, Shown), (7, Shown), (8, Message(85)), (9, Shown), (10, Shown), (11, Shown), (12, Message(0)), (14, Message(86)), (15, Shown), (16, Message(0)), (30, Message(80))], // Deployment
     &[(1, Shown), (2, Shown), (3, Shown), (4, Shown)], // Provenance
+    &[(1, Message(82)), (3, Shown)], // ListStacksResponse
+    &[(1, Shown), (2, Shown), (3, Shown), (4, Shown), (5, Shown), (6, Shown), (7, Message(83)), (8, Message(84))], // StackInstance
+    &[(1, Shown), (2, Shown), (3, Shown), (4, Shown), (5, Shown)], // Expiry
+    &[(1, Shown), (2, Shown), (3, Shown)], // CreatedVolume
     &[(1, Shown), (2, Prose), (3, Shown)], // Failure
     &[(1, Shown), (2, Shown), (3, Shown)], // Applied
-    &[(1, Shown), (2, Shown), (3, Shown), (4, Shown), (5, Shown), (6, Shown), (7, Shown), (8, Shown), (9, Shown), (40, Message(84)), (490, Shown), (491, Shown)], // InfoResponse
+    &[(1, Shown), (2, Shown), (3, Shown), (4, Shown), (5, Shown), (6, Shown), (7, Shown), (8, Shown), (9, Shown), (40, Message(88)), (490, Shown), (491, Shown)], // InfoResponse
     &[(1, Shown), (2, Shown), (3, Hidden)], // RaftInfo
-    &[(1, Shown), (2, Shown), (3, Shown), (4, Message(86)), (5, Shown)], // InspectClusterResponse
-    &[(1, Shown), (2, Shown), (3, Shown), (400, Shown), (480, Shown), (481, Shown), (670, Message(87)), (800, Shown), (801, Message(88))], // ClusterSpec
+    &[(1, Shown), (2, Shown), (3, Shown), (4, Message(90)), (5, Shown)], // InspectClusterResponse
+    &[(1, Shown), (2, Shown), (3, Shown), (400, Shown), (480, Shown), (481, Shown), (670, Message(91)), (800, Shown), (801, Message(92))], // ClusterSpec
     &[(1, Shown)], // CidrList
     &[(1, Shown), (2, Shown), (3, Shown), (4, Shown)], // AwsTrust
-    &[(1, Shown), (2, Message(90))], // ListNodesResponse
-    &[(1, Message(92)), (2, Shown), (620, Message(91))], // NodeView
+    &[(1, Shown), (2, Message(94))], // ListNodesResponse
+    &[(1, Message(96)), (2, Shown), (620, Message(95))], // NodeView
     &[(1, Shown), (2, Shown), (3, Shown)], // HostUse
-    &[(1, Shown), (2, Shown), (3, Shown), (4, Message(93)), (5, Message(94)), (6, Message(96)), (7, Message(97)), (8, Message(100)), (20, Message(101)), (300, Shown), (800, Message(98))], // Node
+    &[(1, Shown), (2, Shown), (3, Shown), (4, Message(97)), (5, Message(98)), (6, Message(100)), (7, Message(101)), (8, Message(104)), (20, Message(105)), (300, Shown), (800, Message(102))], // Node
     &[(1, Shown), (2, Shown)], // NodeSpec
-    &[(1, Shown), (2, Shown), (3, Message(95)), (4, Message(21)), (5, Shown), (6, Shown), (8, Shown), (9, Shown), (10, Shown), (11, Shown), (25, Shown), (26, Shown), (400, Shown), (401, Prose), (402, Shown)], // NodeDescription
+    &[(1, Shown), (2, Shown), (3, Message(99)), (4, Message(21)), (5, Shown), (6, Shown), (8, Shown), (9, Shown), (10, Shown), (11, Shown), (25, Shown), (26, Shown), (400, Shown), (401, Prose), (402, Shown)], // NodeDescription
     &[(1, Shown), (2, Shown)], // Platform
     &[(1, Shown), (2, Prose), (3, Shown)], // NodeStatus
     &[(1, Shown), (2, Shown)], // ManagerInfo
-    &[(1, Shown), (2, Shown), (3, Shown), (4, Shown), (5, Message(99)), (6, Shown)], // Lifecycle
+    &[(1, Shown), (2, Shown), (3, Shown), (4, Shown), (5, Message(103)), (6, Shown)], // Lifecycle
     &[(1, Shown), (2, Prose), (3, Shown), (4, Shown)], // Notice
     &[(1, Shown), (2, Shown), (3, Prose)], // PortProblem
-    &[(1, Shown), (2, Message(103)), (3, Message(105)), (4, Message(107)), (5, Message(108)), (6, Message(109)), (7, Message(110)), (8, Message(112)), (9, Message(113)), (70, Message(111)), (110, Message(106))], // Problem
+    &[(1, Shown), (2, Message(107)), (3, Message(109)), (4, Message(111)), (5, Message(112)), (6, Message(113)), (7, Message(114)), (8, Message(116)), (9, Message(117)), (70, Message(115)), (110, Message(110))], // Problem
     &[(1, Shown), (2, Shown), (3, Shown)], // Place
-    &[(1, Message(102)), (2, Message(104)), (3, Shown), (4, Shown)], // ClosedPorts
+    &[(1, Message(106)), (2, Message(108)), (3, Shown), (4, Shown)], // ClosedPorts
     &[(1, Shown), (2, Shown)], // PortRange
-    &[(1, Message(102)), (2, Shown)], // CutOff
+    &[(1, Message(106)), (2, Shown)], // CutOff
     &[], // SilentProblem
     &[(1, Shown)], // ClockProblem
     &[(1, Shown), (2, Hidden), (3, Shown), (4, Shown)], // DiskProblem
@@ -119,78 +123,79 @@ pub(super) static MESSAGES: &[&[(u32, Rule)]] = &[
     &[(1, Shown), (2, Shown)], // OutdatedProblem
     &[(1, Shown), (2, Prose), (3, Prose), (4, Prose)], // Impairment
     &[(1, Shown)], // BalancerStatusResponse
-    &[(1, Shown), (2, Message(116))], // ListNetworksResponse
-    &[(1, Shown), (2, Shown), (3, Shown), (4, Message(117)), (5, Shown), (6, Shown)], // Network
+    &[(1, Shown), (2, Message(120))], // ListNetworksResponse
+    &[(1, Shown), (2, Shown), (3, Shown), (4, Message(121)), (5, Shown), (6, Shown)], // Network
     &[(1, Shown), (2, Labels), (3, Shown), (4, Shown), (5, Shown), (350, Shown), (351, Shown)], // NetworkSpec
-    &[(1, Shown), (2, Message(119))], // ListFilesResponse
-    &[(1, Shown), (2, Shown), (3, Shown), (4, Shown), (5, Shown), (6, Message(120))], // StoredFile
-    &[(1, Shown), (2, Labels), (3, Message(121)), (4, Shown)], // FileSpec
+    &[(1, Shown), (2, Message(123))], // ListFilesResponse
+    &[(1, Shown), (2, Shown), (3, Shown), (4, Shown), (5, Shown), (6, Message(124))], // StoredFile
+    &[(1, Shown), (2, Labels), (3, Message(125)), (4, Shown)], // FileSpec
     &[(1, Hidden)], // FileContent
-    &[(1, Shown), (2, Shown), (3, Message(123))], // ListCertificatesResponse
+    &[(1, Shown), (2, Shown), (3, Message(127))], // ListCertificatesResponse
     &[(1, Shown), (2, Shown), (3, Shown), (4, Shown), (5, Shown), (6, Shown), (7, Shown), (8, Prose)], // CertificateView
-    &[(1, Shown), (2, Message(125)), (100, Message(128)), (180, Message(132)), (450, Message(132)), (490, Prose)], // ListVolumesResponse
-    &[(1, Shown), (2, Shown), (3, Shown), (4, Shown), (5, Shown), (6, Shown), (100, Shown), (450, Shown), (451, Message(127)), (452, Shown), (620, Message(126)), (621, Shown), (700, Shown), (701, Shown)], // Volume
+    &[(1, Shown), (2, Message(129)), (100, Message(132)), (180, Message(136)), (450, Message(136)), (490, Prose)], // ListVolumesResponse
+    &[(1, Shown), (2, Shown), (3, Shown), (4, Shown), (5, Shown), (6, Shown), (100, Shown), (450, Shown), (451, Message(131)), (452, Shown), (620, Message(130)), (621, Shown), (700, Shown), (701, Shown)], // Volume
     &[(1, Shown), (2, Shown)], // IncompleteData
     &[(1, Shown), (2, Shown), (3, Shown), (4, Shown), (5, Shown), (6, Prose), (630, Shown)], // LastBackup
-    &[(1, Shown), (2, Shown), (3, Message(129)), (4, Shown), (5, Shown), (6, Message(131))], // NodeVolumes
-    &[(1, Shown), (2, Shown), (4, Shown), (490, Message(130))], // ReportedVolume
+    &[(1, Shown), (2, Shown), (3, Message(133)), (4, Shown), (5, Shown), (6, Message(135))], // NodeVolumes
+    &[(1, Shown), (2, Shown), (4, Shown), (490, Message(134))], // ReportedVolume
     &[(1, Shown), (2, Shown), (3, Shown), (4, Shown)], // VolumeStamp
     &[(1, Shown), (2, Shown), (3, Shown), (4, Prose)], // VolumeRemoval
     &[(1, Shown), (2, Shown), (3, Shown), (4, Shown), (5, Shown), (6, Shown), (7, Shown), (8, Shown), (9, Shown), (10, Shown), (11, Shown), (12, Prose), (13, Shown), (180, Shown), (450, Shown), (451, Shown), (490, Shown)], // Operation
-    &[(1, Message(134)), (2, Shown), (3, Shown), (4, Shown), (630, Shown), (660, Shown)], // BackupScheduleResponse
-    &[(1, Shown), (2, Shown), (3, Shown), (4, Shown), (5, Shown), (6, Shown), (7, Shown), (8, Message(139)), (9, Message(140)), (10, Shown), (480, Message(138)), (481, Shown), (700, Message(135))], // BackupSchedule
-    &[(1, Shown), (3, Shown), (4, Message(136)), (5, Shown), (6, Message(137)), (7, Message(137)), (8, Message(137)), (9, Shown), (10, Message(137)), (11, Message(19))], // WalStatus
+    &[(1, Message(138)), (2, Shown), (3, Shown), (4, Shown), (630, Shown), (660, Shown)], // BackupScheduleResponse
+    &[(1, Shown), (2, Shown), (3, Shown), (4, Shown), (5, Shown), (6, Shown), (7, Shown), (8, Message(143)), (9, Message(144)), (10, Shown), (480, Message(142)), (481, Shown), (700, Message(139))], // BackupSchedule
+    &[(1, Shown), (3, Shown), (4, Message(140)), (5, Shown), (6, Message(141)), (7, Message(141)), (8, Message(141)), (9, Shown), (10, Message(141)), (11, Message(19))], // WalStatus
     &[(1, Shown), (2, Shown)], // RestorableRange
     &[(1, Shown), (2, Prose)], // WalProblem
     &[(1, Shown), (2, Shown), (3, Shown)], // BackupTime
     &[(1, Shown), (2, Shown), (3, Shown), (4, Shown)], // GoodBackup
     &[(1, Shown), (2, Shown), (3, Prose)], // BackupFailure
-    &[(1, Message(142)), (2, Prose), (470, Values(&Prose))], // ImageList
-    &[(1, Message(143)), (2, Shown), (3, Shown), (4, Shown), (5, Shown), (6, Shown)], // ListedImage
-    &[(1, Shown), (2, Message(145)), (3, Shown), (4, Shown), (5, Shown), (6, Message(144))], // StoredImage
-    &[(1, Shown), (2, Shown)], // StackBuild
-    &[(1, Message(146))], // ImageContent
-    &[(1, Message(95)), (2, Shown), (3, Shown)], // ImageVariant
-    &[(1, Shown), (2, Message(148)), (3, Message(149))], // ReadEventsResponse
+    &[(1, Message(146)), (2, Prose), (470, Values(&Prose))], // ImageList
+    &[(1, Message(147)), (2, Shown), (3, Shown), (4, Shown), (5, Shown), (6, Shown)], // ListedImage
+    &[(1, Shown), (2, Message(149)), (3, Shown), (4, Shown), (5, Shown), (6, Message(148))], // StoredImage
+    &[(1, Shown), (2, Shown), (970, Shown)], // StackBuild
+    &[(1, Message(150))], // ImageContent
+    &[(1, Message(99)), (2, Shown), (3, Shown)], // ImageVariant
+    &[(1, Shown), (2, Message(152)), (3, Message(153))], // ReadEventsResponse
     &[(1, Shown), (2, Shown)], // MissingEvents
     &[(1, Shown), (2, Shown), (3, Shown), (4, Shown), (5, Shown), (6, Shown), (7, Shown), (8, Shown), (9, Details), (10, Prose)], // Event
-    &[(1, Message(151))], // ListFindingsResponse
+    &[(1, Message(155))], // ListFindingsResponse
     &[(1, Shown), (2, Shown), (3, Prose), (4, Prose), (5, Shown), (6, Shown), (7, Prose), (9, Shown), (10, Shown)], // Finding
     &[(1, Shown), (2, Prose), (3, Shown), (4, Shown)], // NotifierStatus
-    &[(1, Message(155)), (2, Message(156)), (3, Prose), (4, Message(154))], // ReadLogsResponse
+    &[(1, Message(159)), (2, Message(160)), (3, Prose), (4, Message(158))], // ReadLogsResponse
     &[(1, Shown)], // LogHeader
     &[(1, Shown), (2, Shown), (3, Shown), (4, Shown), (5, Shown), (6, Shown), (300, Shown)], // LogSource
-    &[(1, Message(157))], // LogLines
+    &[(1, Message(161))], // LogLines
     &[(1, Shown), (2, Shown), (3, Shown), (4, Shown)], // LogLine
-    &[(1, Message(159)), (2, Values(&Message(161))), (3, Values(&Message(161))), (4, Shown)], // ReadUsageResponse
+    &[(1, Message(163)), (2, Values(&Message(165))), (3, Values(&Message(165))), (4, Shown)], // ReadUsageResponse
     &[(1, Shown), (2, Shown), (3, Shown), (490, Shown)], // TaskCpu
-    &[(1, Shown), (2, Message(161)), (3, Values(&Shown))], // ReadHistoryResponse
+    &[(1, Shown), (2, Message(165)), (3, Values(&Shown))], // ReadHistoryResponse
     &[(1, Shown), (2, Shown), (3, Shown), (4, Shown), (5, Shown), (6, Shown), (7, Shown), (8, Shown)], // UsagePoint
 ];
 
 /// The message with which an RPC answers.
 pub(super) static ANSWERS: &[(&str, usize)] = &[
-    ("Logs/ReadLogs", 153),
-    ("BackupSchedules/ConfigureBackups", 133),
-    ("BackupSchedules/InspectBackups", 133),
-    ("LocalBalancer/BalancerStatus", 114),
-    ("Local/Info", 83),
-    ("Events/ReadEvents", 147),
-    ("Notifications/SetNotifyUrl", 152),
-    ("Notifications/TestNotifier", 152),
-    ("Notifications/InspectNotifier", 152),
-    ("Notifications/SetPingUrl", 152),
-    ("Notifications/ListFindings", 150),
-    ("Control/InspectCluster", 85),
-    ("Control/ListNodes", 89),
+    ("Logs/ReadLogs", 157),
+    ("BackupSchedules/ConfigureBackups", 137),
+    ("BackupSchedules/InspectBackups", 137),
+    ("LocalBalancer/BalancerStatus", 118),
+    ("Local/Info", 87),
+    ("Events/ReadEvents", 151),
+    ("Notifications/SetNotifyUrl", 156),
+    ("Notifications/TestNotifier", 156),
+    ("Notifications/InspectNotifier", 156),
+    ("Notifications/SetPingUrl", 156),
+    ("Notifications/ListFindings", 154),
+    ("Control/InspectCluster", 89),
+    ("Control/ListNodes", 93),
     ("Control/ListServices", 45),
     ("Control/ListDeployments", 77),
-    ("Control/ListNetworks", 115),
-    ("Control/ListFiles", 118),
-    ("Control/ListVolumes", 124),
-    ("Control/ListCertificates", 122),
+    ("Control/ListStacks", 81),
+    ("Control/ListNetworks", 119),
+    ("Control/ListFiles", 122),
+    ("Control/ListVolumes", 128),
+    ("Control/ListCertificates", 126),
     ("Control/ListTasks", 67),
-    ("Images/ListImages", 141),
-    ("Usage/ReadUsage", 158),
-    ("Usage/ReadHistory", 160),
+    ("Images/ListImages", 145),
+    ("Usage/ReadUsage", 162),
+    ("Usage/ReadHistory", 164),
 ];

@@ -91,10 +91,11 @@ const fn variants() -> usize {
             | Command::StartDeployment(_)
             | Command::EndDeployment(_)
             | Command::ForgetStack { .. }
+            | Command::StepStack(_)
             | Command::KeepTask { .. } => {}
         }
     }
-    70
+    71
 }
 
 #[test]
@@ -152,8 +153,9 @@ proptest! {
     fn deployments_read_back(
         deployment in arbitrary::deployment::deployment(),
         staged in arbitrary::deployment::staged(),
+        stack in arbitrary::deployment::stack(),
     ) {
-        let state = State::default().with_deployments(vec![deployment], vec![staged]);
+        let state = State::default().with_deployments(vec![deployment], vec![staged]).with_stacks(vec![stack]);
         prop_assert_eq!(decode_snapshot(&encode_snapshot(&state)).unwrap(), state);
     }
 

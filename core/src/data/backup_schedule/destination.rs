@@ -32,7 +32,8 @@ use std::time::Duration;
 
 use crate::backup_sets::{BackupSet, History, time_name};
 use crate::model::{
-    BackupSchedule, DestinationState, LastBackup, LostSet, MissingBackup, NodeId, Timestamp, Volume,
+    BackupSchedule, DestinationState, GoodBackup, LastBackup, LostSet, MissingBackup, NodeId,
+    Timestamp, Volume,
 };
 use crate::rules::members::backup_name;
 use crate::rules::{CHECKED_BACKUPS, LIVE_BACKUPS, is_in_force};
@@ -169,6 +170,27 @@ impl BackupSchedule {
             if observed.missing.take().is_some() {
                 (self.last_good, self.since) = (None, now);
             }
+        }
+    }
+
+    /// Prepares a user's removal of a set, so that it does not count as a loss. If it is the last good one, the set before
+    /// it takes its place, and a new one is due as if the removed one had never been made.
+    pub fn forget_set(&mut self, sets: &[BackupSet], removed: &BackupSet, now: Timestamp) {
+        let mut good = self.last_good.iter();
+        if removed.prefix() != self.destination || !good.any(|good| good.set == removed.time) {
+            return;
+        }
+        let earlier = sets
+            .iter()
+            .rfind(|set| set.time < removed.time && set.is_scheduled() && set.is_complete());
+        self.last_good = earlier.map(|set| GoodBackup {
+            set: set.time,
+            at: set.time,
+            bytes: set.items.values().sum(),
+            volumes: u32::try_from(set.volumes().count()).unwrap_or(u32::MAX),
+        });
+        if earlier.is_none() {
+            self.since = now;
         }
     }
 

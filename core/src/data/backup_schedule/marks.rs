@@ -18,13 +18,14 @@ const POSTGRES_IMAGES: [&str; 4] = [
     "ankane/pgvector",
 ];
 
-/// Whether a service says that a volume needs no backup.
+/// Whether a service says that a volume needs no backup, or a preview has created it.
 #[must_use]
 pub fn is_skipped(state: &State, name: &str) -> bool {
-    state.services().any(|service| {
-        let mut sources = service.spec.skipped_sources();
-        sources.any(|source| is_named(service, source, name))
-    })
+    crate::stacks::is_volume_of_preview(state, name)
+        || super::scheduling(state).any(|service| {
+            let mut sources = service.spec.skipped_sources();
+            sources.any(|source| is_named(service, source, name))
+        })
 }
 
 /// The dump with which one of the services marks a volume.

@@ -146,8 +146,21 @@ pub fn renews_cluster(state: &State, set: Timestamp) -> bool {
 /// wins, and `live` loses. A volume without tasks has no container for a dump, but its files are consistent.
 #[must_use]
 pub fn marked(state: &State) -> BTreeMap<String, BackupMethod> {
+    marked_by(state, state.services())
+}
+
+/// The services whose marks schedule backups. Those of a preview only say how a command backs a volume up.
+pub(crate) fn scheduling(state: &State) -> impl Iterator<Item = &Service> {
+    let services = state.services();
+    services.filter(|service| !state.is_in_preview(service))
+}
+
+fn marked_by<'a>(
+    state: &State,
+    services: impl Iterator<Item = &'a Service>,
+) -> BTreeMap<String, BackupMethod> {
     let mut marked = BTreeMap::<String, BackupMethod>::new();
-    for service in state.services().filter(|service| !service.removing) {
+    for service in services.filter(|service| !service.removing) {
         for (source, method) in service.spec.backup_marks() {
             let local = state
                 .volumes()
@@ -176,7 +189,7 @@ pub fn marked(state: &State) -> BTreeMap<String, BackupMethod> {
 /// The backups of the next set, by name. The members of a service with a primary share one.
 #[must_use]
 pub fn planned(state: &State) -> BTreeMap<String, BackupMethod> {
-    let marked = marked(state).into_iter();
+    let marked = marked_by(state, scheduling(state)).into_iter();
     marked
         .map(|(name, method)| (backup_name(state, &name), method))
         .collect()
@@ -184,7 +197,7 @@ pub fn planned(state: &State) -> BTreeMap<String, BackupMethod> {
 
 /// Whether a service marks a volume, which need not have a record.
 pub(crate) fn is_marked(state: &State, name: &str) -> bool {
-    state.services().any(|service| {
+    scheduling(state).any(|service| {
         let mut marks = service.spec.backup_marks();
         marks.any(|(source, _)| is_named(service, source, name))
     })

@@ -164,3 +164,34 @@ fn a_difference_needs_the_same_data_and_at_most_half_of_the_bytes() {
         [true, false, true, false]
     );
 }
+
+#[test]
+fn a_user_removes_a_set_unless_it_is_a_base_and_hears_of_last_backups() {
+    let mut state = crate::testing::World::new(1).state;
+    std::sync::Arc::make_mut(state.cluster.as_mut().unwrap()).id = cluster();
+    let mut bucket = Bucket::default();
+    bucket.day(1, "AB", 100);
+    bucket.day(2, "aC", 100);
+    bucket.day(3, "a", 100);
+    let answer = |sets: &[BackupSet], position: usize| {
+        let request = crate::losses::Request::RemoveBackupSet(sets, &sets[position]);
+        let losses = crate::losses::assess(&state, request).map_err(|refusal| refusal.text)?;
+        Ok::<_, String>(Vec::from_iter(losses.into_iter().map(|loss| loss.text)).join("\n"))
+    };
+    let mut sets = bucket.sets();
+    let refusal = answer(&sets, 0).unwrap_err();
+    assert!(
+        refusal.contains("full backups: 19700103T000000Z, 19700104T000000Z;"),
+        "{refusal}"
+    );
+    assert_eq!(
+        answer(&sets, 1).unwrap(),
+        "backup set 19700103T000000Z has the last backup of volume c, and there is no earlier one"
+    );
+    let last = ["the cluster", "volume a"].map(|what| {
+        format!("backup set 19700104T000000Z has the last backup of {what}; the one before it is in 19700103T000000Z")
+    });
+    assert_eq!(answer(&sets, 2).unwrap(), last.join("\n"));
+    sets[2].cluster = "other".to_owned();
+    assert!(answer(&sets, 2).unwrap_err().contains("another cluster"));
+}

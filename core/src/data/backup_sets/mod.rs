@@ -210,7 +210,7 @@ impl BackupSet {
 
     /// The name, the content and the [compared size](crate::model::LastBackup::compared_bytes) of each backup of a volume
     /// that can be restored.
-    fn volumes(&self) -> impl Iterator<Item = (&str, Option<Content>, u64)> {
+    pub(crate) fn volumes(&self) -> impl Iterator<Item = (&str, Option<Content>, u64)> {
         self.items.iter().filter_map(|(item, &bytes)| {
             let name = item.volume().filter(|name| self.has_volume(name))?;
             let size = self.size_of(name).filter(|size| size.stored <= bytes);

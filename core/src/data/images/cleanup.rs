@@ -104,6 +104,10 @@ fn tidy_image(
     if let Some(at) = image.replaced_at {
         return (at.after(GRACE) <= now).then_some(ImageChange::Forget(reference));
     }
+    // No stack deletes the image of a preview whose deployment was refused or interrupted.
+    if let Some(build) = image.built_by.as_ref().filter(|build| build.is_preview) {
+        return (build.began_at.after(LEASE) <= now).then_some(ImageChange::Untag(reference));
+    }
     // With a tag for each commit, no version ever loses its name to another. An image that never ran may wait for its turn.
     let newer = state.images().filter(|other| {
         other.replaced_at.is_none()

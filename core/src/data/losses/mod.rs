@@ -13,6 +13,8 @@
 //! | a service is created, changed or rolled back | it discards an anonymous volume, or writes to the database of another stack | that data; two writers |
 //! | a service is rebalanced | it discards an anonymous volume | |
 //! | services are removed | | their anonymous volumes |
+//! | a stack is removed with its volumes | | the volumes that it has created |
+//! | a backup set is removed | another set or an operation needs it | the last backups in it |
 //! | a node is drained, demoted or removed | several nodes have the name | data that only this node has |
 //! | a volume is given up, or gets another copy | a task may still write to the present one | the data in use |
 //! | a copy is deleted | it may be the last one | its files |
@@ -25,6 +27,7 @@
 //!   checks this (`core/tests/simulated/mixed/play/operator.rs`).
 //! - A specification that already runs is not refused.
 
+mod backups;
 mod nodes;
 mod restores;
 pub(crate) mod stacks;
@@ -32,6 +35,7 @@ pub(crate) mod stacks;
 mod tests;
 
 use super::{anonymous_data, data_warnings, inner_volumes, operations, untied_writers, volumes};
+use crate::backup_sets::BackupSet;
 use crate::model::{NodeId, Operation, Service, ServiceSpec, Timestamp, printable};
 use crate::state::State;
 
@@ -57,6 +61,10 @@ pub enum Request<'a> {
     Rebalance(&'a Service),
     /// `service rm` and `stack rm`, with names or identifiers.
     RemoveServices(&'a [String]),
+    /// `stack rm`, with a name. `RemoveServices` follows.
+    RemoveStack(&'a str),
+    /// `stack rm --volumes`, with a name or the identifier of an instance.
+    DeleteStack(&'a str),
     /// Nodes as the user has named them. Names of no node are ignored.
     ChangeNodes(&'a [String], NodeAction),
     /// `volume rm` without a node.
@@ -76,6 +84,8 @@ pub enum Request<'a> {
     ReplaceFiles(&'a Operation, &'a PresentFiles<'a>),
     /// A dump is loaded into a running task.
     Load(&'a Operation),
+    /// `cluster backups rm`, with all sets of the location, and the one to remove.
+    RemoveBackupSet(&'a [BackupSet], &'a BackupSet),
 }
 
 /// Something that a request loses, or puts at risk.
@@ -131,6 +141,8 @@ pub enum RefusalKind {
     NeedlessRestore,
     /// The latest state of a continuous backup is the one that the database has.
     MissingTime,
+    /// Another backup set, a running backup or a restore needs the set.
+    NeededSet,
 }
 
 /// The losses of a request.
@@ -153,6 +165,9 @@ pub fn assess(state: &State, request: Request<'_>) -> Result<Vec<Loss>, Refusal>
                 .map(|()| Vec::new())
         }
         Request::RemoveServices(names) => Ok(remove_services(state, names)),
+        Request::RemoveStack(name) => Ok(crate::stacks::left_behind(state, name)),
+        Request::DeleteStack(name) => Ok(crate::stacks::deletion_losses(state, name)),
+        Request::RemoveBackupSet(sets, set) => backups::remove_set(state, sets, set),
         Request::ChangeNodes(names, action) => nodes::assess(state, names, action),
         Request::GiveUpVolume(name) => {
             check_fenced(state, name)?;
@@ -260,14 +275,14 @@ fn check_fenced(state: &State, name: &str) -> Result<(), Refusal> {
 }
 
 impl LossKind {
-    fn of(self, volume: &str, text: String) -> Loss {
+    pub(super) fn of(self, volume: &str, text: String) -> Loss {
         Loss {
             volume: Some(volume.to_owned()),
             ..self.unnamed(text)
         }
     }
 
-    fn unnamed(self, text: String) -> Loss {
+    pub(super) fn unnamed(self, text: String) -> Loss {
         Loss {
             kind: self,
             volume: None,

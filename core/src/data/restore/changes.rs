@@ -1,6 +1,6 @@
 //! Says what a restore changes. The lines come from the two states, so they cannot promise more than `apply` does.
 
-use crate::model::Service;
+use crate::model::{Service, StackPhase};
 use crate::rules::guards::with_warning;
 use crate::state::State;
 
@@ -46,6 +46,28 @@ pub(super) fn between(before: &State, after: &State) -> Vec<String> {
     for certificate in after.certificates() {
         if before.certificate(&certificate.name).is_none() {
             lines.push(format!("create certificate {}", certificate.name));
+        }
+    }
+    for stack in after
+        .stacks()
+        .filter(|stack| stack.phase == StackPhase::Running)
+    {
+        if stack.expiry.is_some() && before.stack(&stack.id) != Some(stack) {
+            let name = &stack.name;
+            lines.push(format!(
+                "suspend the expiry of stack {name} until its next deployment"
+            ));
+        }
+    }
+    for stack in before
+        .stacks()
+        .filter(|stack| stack.phase == StackPhase::Running)
+    {
+        if stack.expiry.is_some() && after.stack(&stack.id).is_none() {
+            let name = &stack.name;
+            lines.push(format!(
+                "replace preview {name} with the stack of that name in the backup"
+            ));
         }
     }
     let staying = after.services().filter(|it| !it.removing);

@@ -11,9 +11,11 @@ use crate::images::backups::{Supply, blobs_in_use};
 use crate::images::copies_of;
 use crate::model::{
     Certificate, Cluster, ContainerSpec, DeploymentId, FileId, IssuedCertificate, NetworkSpec,
-    Restoration, SavedBlobs, Service, ServiceId, ServiceSpec, StackChange, StoredFile, Version,
+    Restoration, SavedBlobs, Service, ServiceId, ServiceSpec, StackChange, StackPhase, StoredFile,
+    Version,
 };
 use crate::random::Random;
+use crate::rules::{STACK_INSTANCES, is_in_force};
 use crate::state::State;
 
 /// More certificates would not fit into one log entry. The cluster orders the others again.
@@ -238,6 +240,13 @@ fn restoration(state: &State, backup: &State, id: DeploymentId, changes: u32) ->
         id,
         changes,
         blobs: Vec::new(),
+        stacks: backup
+            .stacks()
+            .filter(|stack| {
+                stack.phase == StackPhase::Running && is_in_force(state, STACK_INSTANCES)
+            })
+            .cloned()
+            .collect(),
         volumes: volumes.cloned().collect(),
         account: account.filter(|_| state.acme_account().is_none()).cloned(),
         certificates: certificates

@@ -60,6 +60,7 @@ pub use records::{InvalidWal, PAGE_BYTES, Scanner, Stop};
 pub use replay::{image_of, keep_images, plan_replay, replay_job};
 pub use retention::horizon;
 
+use crate::backup_schedule::scheduling;
 use crate::backup_schedule::{is_named, recorded_backup};
 use crate::command::Command;
 use crate::model::{
@@ -95,10 +96,7 @@ const MAX_REASON_BYTES: usize = 1000;
 #[must_use]
 pub fn archived(state: &State) -> BTreeSet<String> {
     let mut names = BTreeSet::new();
-    for service in state
-        .services()
-        .filter(|_| state.backup_schedule().is_some())
-    {
+    for service in scheduling(state).filter(|_| state.backup_schedule().is_some()) {
         for source in service.spec.continuous_sources() {
             let volumes = state
                 .volumes()

@@ -59,6 +59,7 @@ pub fn go_on_alone(state: &State, survivor: &Survivor) -> Result<State, Recovery
     let now = state.time().max(survivor.now);
     let mut next = state.clone().at(now);
     next.version = version;
+    next.suspend_expiries();
     next.cluster = Some(Arc::new(cluster));
     for node in state.nodes().filter(|node| node.manager.is_some()) {
         let mut node = node.clone();

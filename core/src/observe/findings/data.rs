@@ -178,8 +178,11 @@ fn shrunk(name: &str, backup: &LastBackup) -> Option<Finding> {
     let found = Warning.of(
         BACKUPS,
         format!("the last backup of volume {name} has shrunk from {before} to {bytes} bytes"),
-        &format!("check the data and the dump command; if nothing is missing, and no other volume or later set needs them, delete the \
-         larger backup sets from before {} listed by `swarmlet cluster backups ls`", backup.at),
+        &format!(
+            "check the data and the dump command; if nothing is missing, remove each \
+         larger backup set from before {} with `swarmlet cluster backups rm SET`",
+            backup.at
+        ),
     );
     let found = found.posted("backup-shrunk", &format!("volume {name}"), Some(backup.at));
     Some(found.numbered(before))

@@ -171,8 +171,14 @@ fn report(kind: &str, subject: &str, occurrence: impl ToString, text: String) ->
 
 /// Records the failures of the state and of the latest events that have begun or ended.
 pub fn observe(notifier: &mut Notifier, state: &State, events: &[Event], now: Timestamp) {
+    let is_of_preview = |event: &&Event| {
+        let service = state.service_named(&event.name);
+        service.is_some_and(|service| state.is_in_preview(service))
+    };
+    let events = Vec::from_iter(events.iter().filter(|event| !is_of_preview(event)).cloned());
+    let state = &*crate::stacks::without_previews(state);
     let mut found = findings::all(state, now);
-    found.extend(deployments::failed(state, events, notifier.since, now));
+    found.extend(deployments::failed(state, &events, notifier.since, now));
     let since = notifier.since.max(now.before(QUIET));
     found.extend(
         state

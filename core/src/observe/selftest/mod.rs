@@ -29,12 +29,12 @@
 mod tests;
 
 use std::borrow::Cow;
-use std::sync::Arc;
 use std::time::Duration;
 
 use crate::apply::apply;
 use crate::command::{Command, Proposal};
-use crate::model::{FileKind, Timestamp, VolumeCopy};
+use crate::data::teardown::{self, Remains};
+use crate::model::{FileKind, Timestamp};
 use crate::state::State;
 
 /// How long a run outlives the last renewal of its lease. An election and a restart of the daemon fit into this.
@@ -95,22 +95,10 @@ pub fn hide(state: &State) -> Cow<'_, State> {
     if !names(state).any(|name| run_of(name).is_some()) {
         return Cow::Borrowed(state);
     }
-    let stays = |name: &str| run_of(name).is_none();
-    let mut rest = state.clone();
-    for task in state.tasks().filter(|task| !stays(&task.service_name)) {
-        rest.remove_task(&task.id);
-    }
-    rest.services.retain(|_, service| stays(&service.spec.name));
-    rest.operations
-        .retain(|_, operation| operation.volumes.iter().all(|name| stays(name)));
-    rest.volumes.retain(|name, _| stays(name));
-    for list in rest.node_volumes.values_mut().map(Arc::make_mut) {
-        list.volumes.retain(|copy| stays(&copy.name));
-        list.given_up.retain(|name| stays(name));
-        list.removals.retain(|removal| stays(&removal.name));
-    }
+    let is_of_run = |name: &str| run_of(name).is_some();
+    let mut rest = teardown::without(state, |service| is_of_run(&service.spec.name), is_of_run);
     // `apply` keeps what a user's service refers to, and a backup must not lack it.
-    let removals: Vec<Command> = shared_objects(&rest, |name| !stays(name)).collect();
+    let removals = remains(&rest, is_of_run).removals(&rest, rest.time());
     let removal = Proposal::new(rest.time(), removals);
     apply(&mut rest, state.version(), &removal);
     Cow::Owned(rest)
@@ -129,35 +117,8 @@ pub fn clean_up(state: &State, now: Timestamp) -> Vec<Command> {
         })
         .collect();
     let is_unused = |name: &str| is_over(name) && !is_busy(state, run_of(name));
-    commands.extend(shared_objects(state, is_unused));
-    let records = state.volumes().filter(|volume| is_unused(&volume.name));
-    commands.extend(records.map(|volume| Command::RemoveVolume {
-        name: volume.name.clone(),
-    }));
-    for list in state.all_node_volumes() {
-        let is_asked = |name: &str| {
-            let mut requests = list.removals.iter().filter(|removal| removal.name == name);
-            requests.any(|removal| removal.error.is_empty() || !retries_removals(now))
-        };
-        let copies = list
-            .volumes
-            .iter()
-            .filter(|copy| is_unused(&copy.name) && !is_asked(&copy.name));
-        commands.extend(copies.map(|copy| {
-            Command::RemoveVolumeCopy(Box::new(VolumeCopy {
-                name: copy.name.clone(),
-                node: list.node.clone(),
-                identity: copy.identity.clone(),
-            }))
-        }));
-    }
-    accepted(state, commands, now)
-}
-
-/// Refused removals are repeated in the first two of every twenty seconds. The state has no time of a refusal, and
-/// without a pause, a lasting one would fill the log.
-fn retries_removals(now: Timestamp) -> bool {
-    now.0 % 20_000 < 2_000
+    commands.extend(remains(state, is_unused).removals(state, now));
+    commands
 }
 
 fn is_leased(state: &State, run: &str, now: Timestamp) -> bool {
@@ -174,34 +135,16 @@ fn is_busy(state: &State, run: Option<&str>) -> bool {
         .any(|name| run_of(name) == run)
 }
 
-/// The removals of the chosen networks, secrets and configs.
-fn shared_objects(
-    state: &State,
-    is_chosen: impl Fn(&str) -> bool + Copy,
-) -> impl Iterator<Item = Command> {
-    let networks = state
-        .networks()
-        .filter(move |network| is_chosen(&network.spec.name));
-    let files = state.files().filter(move |file| is_chosen(&file.spec.name));
-    let networks = networks.map(|network| Command::RemoveNetwork {
-        id: network.id.clone(),
-    });
-    networks.chain(files.map(|file| Command::RemoveFile {
-        id: file.id.clone(),
-    }))
-}
-
-/// Leaves out what `apply` would refuse. Such a command would otherwise enter the log once a second.
-fn accepted(state: &State, commands: Vec<Command>, now: Timestamp) -> Vec<Command> {
-    if commands.is_empty() {
-        return commands;
+fn remains(state: &State, is_chosen: impl Fn(&str) -> bool) -> Remains<'_> {
+    let (networks, files, records) = (state.networks(), state.files(), state.volumes());
+    let copies = teardown::copies(state);
+    Remains {
+        networks: Vec::from_iter(networks.filter(|network| is_chosen(&network.spec.name))),
+        files: Vec::from_iter(files.filter(|file| is_chosen(&file.spec.name))),
+        images: Vec::new(),
+        records: Vec::from_iter(records.filter(|record| is_chosen(&record.name))),
+        copies: Vec::from_iter(copies.filter(|(_, copy)| is_chosen(&copy.name))),
     }
-    let proposal = Proposal::new(now, commands);
-    let outcomes = apply(&mut state.clone(), state.version(), &proposal);
-    let results = proposal.commands.into_iter().zip(outcomes);
-    results
-        .filter_map(|(command, outcome)| outcome.is_ok().then_some(command))
-        .collect()
 }
 
 fn names(state: &State) -> impl Iterator<Item = &String> {

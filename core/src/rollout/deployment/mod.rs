@@ -50,8 +50,9 @@ use std::time::Duration;
 use crate::apply::{Rejection, apply};
 use crate::command::{Command, Proposal};
 use crate::model::{
-    Deployment, DeploymentEnd, DeploymentId, DeploymentState, Failure, NewDeployment, Provenance,
-    Service, ServiceSpec, StackChange, TaskState, Timestamp, UpdateStatus, Version, cut,
+    Deployment, DeploymentEnd, DeploymentId, DeploymentState, ExpiryChange, Failure, NewDeployment,
+    Provenance, Service, ServiceSpec, StackChange, TaskState, Timestamp, UpdateStatus, Version,
+    cut,
 };
 use crate::random::Random;
 use crate::rerun::needs_another_run;
@@ -181,6 +182,7 @@ fn record_running(
             provenance: Provenance::default(),
             changes: 0,
             rolls_back: false,
+            expiry: ExpiryChange::Renew,
             ..new.clone()
         };
         [
@@ -402,6 +404,7 @@ fn roll_back(
             restores: Some(target.number),
             rolls_back: false,
             patience: failed.patience,
+            expiry: ExpiryChange::Renew,
         };
         let changes = rollback(state, target, random);
         Ok(start(state, new, changes, now, random)?)

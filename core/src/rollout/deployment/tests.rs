@@ -69,6 +69,7 @@ impl Shop {
             restores: None,
             rolls_back: self.rolls_back,
             patience: verdict::PATIENCE,
+            expiry: ExpiryChange::Renew,
         }
     }
 

@@ -255,6 +255,7 @@ fn commands(state: &State, change: &Change, random: &mut Random) -> Vec<Command>
         restores,
         rolls_back: false,
         patience: verdict::PATIENCE,
+        expiry: crate::model::ExpiryChange::Renew,
     };
     let mut commands = deployment::staging(&new.id, 0, parts);
     commands.push(Command::StartDeployment(Box::new(new)));

@@ -33,7 +33,7 @@ impl Host {
         for name in task.plain_volumes() {
             let Some(volumes) = &self.volumes else { break };
             match (volumes.get(&name), task.volume_identities.get(&name)) {
-                (None, None) => self.put_volume(&name, &format!("{}-{}", self.name, task.id)),
+                (None, None) => self.put_volume(&name, &format!("{}.{}", self.name, task.id)),
                 (Some(_), None) => {}
                 (Some(copy), Some(identity)) if copy.is(identity) => {}
                 (_, Some(_)) => return Err(format!("volume {name} is not the recorded one")),

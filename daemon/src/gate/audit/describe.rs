@@ -35,6 +35,12 @@ pub(super) fn describe(rpc: &Rpc, message: &[u8], state: &State) -> Option<(Stri
             let it: v1::DeployRequest = read(message);
             it.start.map(|_| ("stack deploy".to_owned(), it.stack))?
         }
+        "Control/DeleteStack" => {
+            let id = read::<v1::DeleteStackRequest>(message).id;
+            let name = swarmlet_core::stacks::find(state, &id).map(|stack| stack.name.clone());
+            ("stack rm --volumes".to_owned(), name.unwrap_or(id))
+        }
+        "BackupSchedules/RemoveBackupSet" => removed_set(&read(message))?,
         "Control/UpdateService" => {
             let it: v1::UpdateServiceRequest = read(message);
             match it.change {
@@ -155,11 +161,20 @@ fn assessed(request: v1::AssessLossesRequest) -> Option<(&'static str, String)> 
         Action::RemoveNodes => "node rm",
         Action::Leave | Action::LeaveAtOnce | Action::EndCluster => "down",
         Action::RemoveServices => "service rm",
+        Action::RemoveStack => "stack rm",
+        Action::DeleteStack => "stack rm --volumes",
         Action::GiveUpVolume => "volume rm",
         Action::UseCopy => "volume use",
         Action::RemoveCopy => "volume rm --node",
     };
     Some((call, request.names.into_iter().next().unwrap_or_default()))
+}
+
+/// Only the name of the set: the rest of its location may name a directory.
+fn removed_set(request: &v1::RemoveBackupSetRequest) -> Option<(String, String)> {
+    let name = request.set.trim_end_matches('/').rsplit('/').next()?;
+    let call = ("cluster backups rm".to_owned(), name.to_owned());
+    request.accepted.is_some().then_some(call)
 }
 
 fn node_update(request: &v1::UpdateNodeRequest, state: &State) -> Option<String> {

@@ -165,7 +165,7 @@ fn the_backups_have_every_kind_of_object() {
     // `version` until `record-objects` has recorded its release.
     macro_rules! check {
         ($($kind:ident)+) => {
-            let v1::Snapshot { version: _, time_ms: _, $($kind),+ } = all;
+            let v1::Snapshot { version: _, time_ms: _, stacks: _, $($kind),+ } = all;
             $(assert!(!$kind.as_slice().is_empty(), "no {}", stringify!($kind));)+
         };
     }

@@ -1,7 +1,9 @@
 //! Random deployments, and their commands.
 
 use swarmlet_core::command::Command;
-use swarmlet_core::model::Provenance;
+use swarmlet_core::model::{
+    CreatedVolume, Expiry, Provenance, StackAction, StackInstance, StackPhase, StackStep,
+};
 
 use super::*;
 
@@ -73,9 +75,18 @@ fn new_deployment() -> impl Strategy<Value = NewDeployment> {
         provenance.boxed(),
         numbers,
         duration(),
+        option::of(0..3_u64).prop_map(swarmlet_proto::expiry_change),
     )
         .prop_map(
-            |(id, stack, user, provenance, (number, changes, restores, rolls_back), patience)| {
+            |(
+                id,
+                stack,
+                user,
+                provenance,
+                (number, changes, restores, rolls_back),
+                patience,
+                expiry,
+            )| {
                 NewDeployment {
                     id,
                     stack,
@@ -86,6 +97,7 @@ fn new_deployment() -> impl Strategy<Value = NewDeployment> {
                     restores,
                     rolls_back,
                     patience,
+                    expiry,
                 }
             },
         )
@@ -144,6 +156,65 @@ pub(crate) fn staged() -> impl Strategy<Value = Staged> {
     })
 }
 
+pub(crate) fn stack() -> impl Strategy<Value = StackInstance> {
+    use StackPhase::{Deleted, Deleting, Removed, Running};
+    let expiry = (
+        duration(),
+        duration(),
+        timestamp(),
+        version(),
+        any::<bool>(),
+    );
+    let expiry =
+        expiry.prop_map(
+            |(lifetime, remaining, counted_at, renewed, is_suspended)| Expiry {
+                lifetime,
+                remaining,
+                counted_at,
+                renewed,
+                is_suspended,
+            },
+        );
+    let volume =
+        (text(), node_id(), option::of(text())).prop_map(|(name, node, identity)| CreatedVolume {
+            name,
+            node,
+            identity,
+        });
+    let times = (timestamp(), option::of(timestamp()), timestamp());
+    let phase = one_of(&[Running, Removed, Deleting, Deleted]);
+    (
+        deployment_id(),
+        text(),
+        phase,
+        times,
+        option::of(expiry),
+        vec(volume, 0..3),
+    )
+        .prop_map(
+            |(id, name, phase, (since, ended_at, built_until), expiry, volumes)| StackInstance {
+                id,
+                name,
+                phase,
+                since,
+                ended_at,
+                built_until,
+                expiry,
+                volumes,
+            },
+        )
+}
+
+fn stack_action() -> impl Strategy<Value = StackAction> {
+    prop_oneof![
+        (version(), duration())
+            .prop_map(|(renewed, remaining)| StackAction::CountDown { renewed, remaining }),
+        any::<bool>().prop_map(|opens_routes| StackAction::Delete { opens_routes }),
+        text().prop_map(StackAction::Keep),
+        one_of(&[StackAction::Finish, StackAction::Forget]),
+    ]
+}
+
 pub(super) fn commands() -> Vec<BoxedStrategy<Command>> {
     vec![
         (service_id(), deployment_id())
@@ -174,6 +245,9 @@ pub(super) fn commands() -> Vec<BoxedStrategy<Command>> {
                     completed,
                 }))
             })
+            .boxed(),
+        (deployment_id(), stack_action())
+            .prop_map(|(id, action)| Command::StepStack(StackStep { id, action }))
             .boxed(),
         text()
             .prop_map(|stack| Command::ForgetStack { stack })

@@ -20,9 +20,10 @@ pub(super) fn commands() -> Vec<BoxedStrategy<Command>> {
         option::of(https::account()),
         vec(https::certificate(), 0..2),
         vec(stored_image::saved(), 0..2),
+        vec(deployment::stack().boxed(), 0..2),
     );
     let restore = (any::<u128>(), any::<u32>(), records).prop_map(
-        |(id, changes, (volumes, account, certificates, blobs))| {
+        |(id, changes, (volumes, account, certificates, blobs, stacks))| {
             Command::Restore(Box::new(Restoration {
                 id: DeploymentId::from_random(id),
                 changes,
@@ -30,6 +31,7 @@ pub(super) fn commands() -> Vec<BoxedStrategy<Command>> {
                 account,
                 certificates,
                 blobs,
+                stacks,
             }))
         },
     );

@@ -24,7 +24,13 @@ pub(crate) fn content() -> BoxedStrategy<ImageContent> {
 }
 
 fn build() -> impl Strategy<Value = Option<StackBuild>> {
-    option::of((text(), timestamp()).prop_map(|(stack, began_at)| StackBuild { stack, began_at }))
+    option::of(
+        (text(), timestamp(), any::<bool>()).prop_map(|(stack, began_at, is_preview)| StackBuild {
+            stack,
+            began_at,
+            is_preview,
+        }),
+    )
 }
 
 pub(crate) fn image() -> BoxedStrategy<StoredImage> {

@@ -35,7 +35,11 @@ impl Shop {
         Command::from(ImageChange::Put {
             name: "app:latest".to_owned(),
             content: ImageContent { variants },
-            built_by: Some(StackBuild { stack, began_at }),
+            built_by: Some(StackBuild {
+                stack,
+                began_at,
+                is_preview: false,
+            }),
         })
     }
 

@@ -1,0 +1,621 @@
+use std::collections::BTreeMap;
+
+use super::*;
+use crate::losses::{self, Request};
+use crate::model::{
+    Attachment, BACKUP_LABEL, BlobCopy, Content, Digest, FileId, FileKind, FileReference, FileSpec,
+    ImageChange, ImageContent, ImageVariant, NAMESPACE_LABEL, NetworkId, NetworkSpec,
+    NewDeployment, NodeState, Notifier, Platform, Provenance, ReportedVolume, ServiceId,
+    ServiceMode, ServiceSpec, StackChange, TaskState, VolumeList,
+};
+use crate::random::Random;
+use crate::removal::ReliantRoutes;
+use crate::round::{Heard, Rounds};
+use crate::testing::{World, node_id, spec, volume};
+use crate::{backup_schedule, deployment, images, notifications, restore, verdict};
+
+const HOUR: Duration = Duration::from_secs(3600);
+const PREVIEW: ExpiryChange = ExpiryChange::After(HOUR);
+
+/// A leader, and two nodes whose engines do what they are told.
+struct Cluster {
+    world: World,
+    rounds: Rounds,
+    leader_for: Duration,
+    random: Random,
+    /// The identities of volumes, by node and name.
+    disks: BTreeMap<(u8, String), String>,
+    /// This node reports nothing.
+    silent: Option<u8>,
+}
+
+fn platform() -> Platform {
+    Platform {
+        os: "linux".to_owned(),
+        arch: "amd64".to_owned(),
+    }
+}
+
+impl Cluster {
+    fn new() -> Self {
+        let mut cluster = Self {
+            world: World::new(2),
+            rounds: Rounds::default(),
+            leader_for: HOUR,
+            random: Random::new(1),
+            disks: BTreeMap::new(),
+            silent: None,
+        };
+        for node in Vec::from_iter(cluster.world.state.nodes().cloned()) {
+            let mut description = Box::new(node.description);
+            description.relay_port = 2374;
+            description.runtime = crate::model::RuntimeKind::Docker;
+            cluster.world.ok(Command::DescribeNode {
+                id: node.id,
+                description,
+            });
+        }
+        cluster.run(2);
+        cluster
+    }
+
+    /// A service on node 2 with one object of each kind. Its volume is marked for backups.
+    fn changes(&mut self, stack: &str, edit: impl FnOnce(&mut ServiceSpec)) -> Vec<StackChange> {
+        let labels = BTreeMap::from([(NAMESPACE_LABEL.to_owned(), stack.to_owned())]);
+        let [network, secret, data] = ["net", "key", "data"].map(|key| format!("{stack}_{key}"));
+        let mut service = spec(&format!("{stack}_db"), 1);
+        service.labels.clone_from(&labels);
+        service.task.placement.constraints = vec!["node.hostname==n2".parse().unwrap()];
+        service.task.networks = vec![Attachment {
+            network: network.clone(),
+            aliases: Vec::new(),
+        }];
+        let container = &mut service.task.containers[0];
+        container.image = self.build(stack);
+        container.secrets = vec![FileReference::new(&secret)];
+        container.mounts = vec![volume(&data)];
+        container.mounts[0].options.volume.labels = labels.clone();
+        edit(&mut service);
+        service.normalize();
+        images::pin(&self.world.state, None, &mut service);
+        let bits = self.random.next_u128();
+        vec![
+            StackChange::PutNetwork {
+                id: NetworkId::from_random(bits),
+                spec: NetworkSpec {
+                    name: network,
+                    labels: labels.clone(),
+                    ..NetworkSpec::default()
+                },
+            },
+            StackChange::PutFile {
+                id: FileId::from_random(bits),
+                kind: FileKind::Secret,
+                spec: FileSpec {
+                    name: secret,
+                    labels,
+                    content: Content("secret".into()),
+                    is_template: false,
+                },
+            },
+            StackChange::PutService {
+                id: ServiceId::from_random(bits),
+                spec: Box::new(service),
+            },
+        ]
+    }
+
+    fn build(&mut self, stack: &str) -> String {
+        let (digest, name) = (
+            Digest([stack.as_bytes()[0]; 32]),
+            format!("{stack}_db:latest"),
+        );
+        let variants = vec![ImageVariant {
+            platform: platform(),
+            config: digest,
+            layers: Vec::new(),
+        }];
+        self.world.ok(ImageChange::AddCopy(BlobCopy {
+            digest,
+            bytes: 1,
+            node: node_id(1),
+        }));
+        self.world.ok(ImageChange::Put {
+            name: name.clone(),
+            content: ImageContent { variants },
+            built_by: Some(self.command_of(stack)),
+        });
+        name
+    }
+
+    fn command_of(&self, stack: &str) -> StackBuild {
+        StackBuild {
+            stack: stack.to_owned(),
+            began_at: self.world.now,
+            is_preview: stack == "pr",
+        }
+    }
+
+    fn start(
+        &mut self,
+        stack: &str,
+        expiry: ExpiryChange,
+        edit: impl FnOnce(&mut ServiceSpec),
+    ) -> Result<(), Rejection> {
+        let changes = self.changes(stack, edit);
+        let (state, now) = (&self.world.state, self.world.now);
+        let new = NewDeployment {
+            id: DeploymentId::from_random(self.random.next_u128()),
+            stack: stack.to_owned(),
+            number: 0,
+            user: "ci".to_owned(),
+            provenance: Provenance {
+                began_at: Some(now),
+                ..Provenance::default()
+            },
+            changes: 0,
+            restores: None,
+            rolls_back: false,
+            patience: verdict::PATIENCE,
+            expiry,
+        };
+        for command in deployment::start(state, new, changes, now, &mut self.random)? {
+            self.world.ok(command);
+        }
+        Ok(())
+    }
+
+    #[track_caller]
+    fn deploy(&mut self, stack: &str, expiry: ExpiryChange, edit: impl FnOnce(&mut ServiceSpec)) {
+        self.start(stack, expiry, edit).unwrap();
+        self.run(20);
+    }
+
+    fn delete(&mut self, name: &str) {
+        let stack = find(&self.world.state, name).unwrap();
+        self.world
+            .ok(deletion(&self.world.state, stack, ReliantRoutes::Refuse).unwrap());
+        self.run(20);
+    }
+
+    fn remove_services(&mut self, stack: &str) {
+        let id = self
+            .world
+            .state
+            .services_of(stack)
+            .next()
+            .unwrap()
+            .id
+            .clone();
+        self.world.ok(Command::RemoveService { id });
+        self.run(20);
+    }
+
+    /// Lets time pass on all clocks at once, and then plays some seconds.
+    fn wait(&mut self, time: Duration) {
+        self.world.pass(time);
+        self.leader_for += time;
+        self.run(20);
+    }
+
+    fn run(&mut self, seconds: u32) {
+        for _ in 0..seconds {
+            self.world.pass(Duration::from_secs(1));
+            self.leader_for += Duration::from_secs(1);
+            let heard = Heard {
+                leader_for: self.leader_for,
+                ..Heard::default()
+            };
+            let (state, seed) = (&self.world.state, self.random.below(u64::MAX));
+            let mut decisions = self.rounds.decide(state, heard, self.world.now, seed);
+            decisions.retain(|one| {
+                !matches!(
+                    one.command,
+                    Command::ReportNode { .. } | Command::ReportProblems { .. }
+                )
+            });
+            self.world.propose(decisions);
+            self.play_node(1);
+            self.play_node(2);
+        }
+    }
+
+    fn play_node(&mut self, number: u8) {
+        let state = self.world.state.clone();
+        let Some(node) = state.node(&node_id(number)).filter(|node| node.is_ready()) else {
+            return;
+        };
+        for task in state.tasks_on(&node.id).filter(|task| task.is_live()) {
+            for (name, _) in task.volume_mounts(node) {
+                let identity = task.id.to_string();
+                self.disks.entry((number, name)).or_insert(identity);
+            }
+            let reached = task.desired.min(TaskState::Shutdown);
+            if task.status.state != reached {
+                self.world.report(&task.id, reached);
+            }
+        }
+        let list = state.node_volumes(&node.id).into_iter();
+        for removal in list.flat_map(|list| list.pending_removals()) {
+            self.disks.retain(|(holder, name), identity| {
+                (*holder, name, &*identity) != (number, &removal.name, &removal.identity)
+            });
+        }
+        let own = self
+            .disks
+            .iter()
+            .filter(|((holder, _), _)| *holder == number);
+        let list = VolumeList {
+            volumes: Vec::from_iter(own.map(|((_, name), identity)| ReportedVolume {
+                name: name.clone(),
+                identity: identity.clone(),
+                ..ReportedVolume::default()
+            })),
+            ..VolumeList::default()
+        };
+        let report = volumes::report(&self.world.state, &node.id, &list);
+        self.world
+            .propose(report.filter(|_| self.silent != Some(number)));
+    }
+
+    /// Everything in the state and on the disks whose name begins with this text.
+    fn objects(&self, prefix: &str) -> Vec<String> {
+        let state = &self.world.state;
+        let mut names = Vec::from_iter(state.services().map(|one| one.spec.name.clone()));
+        names.extend(state.networks().map(|one| one.spec.name.clone()));
+        names.extend(state.files().map(|one| one.spec.name.clone()));
+        names.extend(state.images().map(|one| one.name.clone()));
+        names.extend(state.volumes().map(|one| one.name.clone()));
+        names.extend(
+            self.disks
+                .keys()
+                .map(|(node, name)| format!("{name}@n{node}")),
+        );
+        names.retain(|name| name.starts_with(prefix) && name != "default");
+        names
+    }
+
+    fn answer(&self, request: Request<'_>) -> Vec<String> {
+        let losses = losses::assess(&self.world.state, request).unwrap();
+        Vec::from_iter(losses.into_iter().map(|loss| loss.text))
+    }
+}
+
+const WHOLE: [&str; 6] = [
+    "pr_db",
+    "pr_net",
+    "pr_key",
+    "pr_db:latest",
+    "pr_data",
+    "pr_data@n2",
+];
+const NOTHING: [&str; 0] = [];
+const ONLY_DATA: [&str; 2] = ["pr_data", "pr_data@n2"];
+
+fn with_preview() -> Cluster {
+    let mut cluster = Cluster::new();
+    cluster.deploy("pr", PREVIEW, |_| {});
+    assert_eq!(cluster.objects("pr"), WHOLE);
+    cluster
+}
+
+fn mounting(name: &str, read_only: bool) -> impl FnOnce(&mut ServiceSpec) {
+    move |spec| {
+        let mut mount = volume(name);
+        mount.read_only = read_only;
+        spec.task.containers[0].mounts = vec![mount];
+    }
+}
+
+#[test]
+fn a_preview_lives_while_it_is_deployed_and_then_leaves_nothing() {
+    let mut cluster = with_preview();
+    cluster.deploy("shop", ExpiryChange::Renew, |_| {});
+    let shop = cluster.objects("shop");
+    for expiry in [PREVIEW, ExpiryChange::Renew, PREVIEW] {
+        cluster.wait(HOUR * 9 / 10);
+        assert_eq!(cluster.objects("pr"), WHOLE);
+        cluster.deploy("pr", expiry, |_| {});
+    }
+    cluster.wait(HOUR);
+    assert_eq!(cluster.objects("pr"), NOTHING);
+    assert_eq!(cluster.objects("shop"), shop);
+    assert_eq!(cluster.world.state.stacks().count(), 1);
+    assert_eq!(cluster.world.state.deployments().count(), 1);
+}
+
+#[test]
+fn only_a_new_stack_gets_an_expiry_and_it_can_be_lifted() {
+    let mut cluster = with_preview();
+    cluster.deploy("pr", ExpiryChange::Lift, |_| {});
+    let refusal = cluster.start("pr", PREVIEW, |_| {});
+    assert_eq!(refusal, Err(Rejection::PermanentStack("pr".to_owned())));
+    cluster.wait(HOUR * 100);
+    assert_eq!(cluster.objects("pr"), WHOLE);
+
+    // Its services come from `docker stack deploy`, or from an earlier version.
+    let mut old = spec("old_web", 1);
+    old.labels
+        .insert(NAMESPACE_LABEL.to_owned(), "old".to_owned());
+    cluster.world.create(9, old);
+    assert!(check_expiry(&cluster.world.state, "old", PREVIEW).is_err());
+}
+
+#[test]
+fn a_short_lifetime_begins_with_the_verdict() {
+    let mut cluster = Cluster::new();
+    let second = ExpiryChange::After(Duration::from_secs(1));
+    cluster.start("pr", second, |_| {}).unwrap();
+    cluster.run(4);
+    assert_eq!(cluster.objects("pr"), WHOLE);
+    cluster.run(30);
+    assert_eq!(cluster.objects("pr"), NOTHING);
+}
+
+#[test]
+fn a_clock_that_jumps_expires_nothing_and_new_leaders_continue_the_count() {
+    let mut cluster = with_preview();
+    for _ in 0..5 {
+        cluster.world.pass(HOUR * 1000);
+        (cluster.rounds, cluster.leader_for) = (Rounds::default(), Duration::ZERO);
+        cluster.run(2);
+        assert_eq!(cluster.objects("pr"), WHOLE);
+        cluster.wait(HOUR / 5);
+    }
+    assert_eq!(cluster.objects("pr"), NOTHING);
+}
+
+#[test]
+fn a_count_from_before_a_renewal_is_refused() {
+    let mut cluster = with_preview();
+    let mut countdown = Countdown::default();
+    assert_eq!(countdown.decide(&cluster.world.state, Duration::ZERO), []);
+    let expiry = countdown.decide(&cluster.world.state, HOUR).remove(0);
+    cluster.start("pr", PREVIEW, |_| {}).unwrap();
+    assert_eq!(cluster.world.try_one(expiry), Err(Rejection::OutOfSequence));
+}
+
+#[test]
+fn a_volume_that_existed_before_is_never_deleted() {
+    let mut cluster = Cluster::new();
+    cluster.deploy("pr", ExpiryChange::Renew, |_| {});
+    let first = find(&cluster.world.state, "pr").unwrap().id.clone();
+    let advice = format!(
+        "stack pr leaves image pr_db:latest, volume pr_data on n2: to delete that too, run `swarmlet stack rm --volumes {first}`"
+    );
+    assert_eq!(cluster.answer(Request::RemoveStack("pr")), [advice]);
+    cluster.remove_services("pr");
+    cluster.deploy("pr", PREVIEW, |_| {});
+    assert_eq!(find(&cluster.world.state, first.as_str()), None);
+    assert!(cluster.answer(Request::DeleteStack("pr"))[0].starts_with("volume pr_data is kept"));
+    cluster.wait(HOUR);
+    assert!(
+        cluster
+            .objects("pr")
+            .ends_with(&ONLY_DATA.map(str::to_owned))
+    );
+}
+
+#[test]
+fn a_volume_that_a_user_creates_before_the_task_does_is_not_claimed() {
+    let mut cluster = Cluster::new();
+    cluster
+        .disks
+        .insert((2, "pr_data".to_owned()), "17-1.5".to_owned());
+    cluster.silent = Some(2);
+    cluster.deploy("pr", PREVIEW, |_| {});
+    cluster.silent = None;
+    cluster.wait(HOUR);
+    assert_eq!(cluster.objects("pr"), ONLY_DATA);
+}
+
+#[test]
+fn a_plain_removal_ends_the_expiry_and_can_be_completed_later() {
+    let mut cluster = with_preview();
+    cluster.remove_services("pr");
+    cluster.wait(HOUR * 2);
+    assert_eq!(cluster.objects("pr"), WHOLE[1..]);
+    let answer = cluster.answer(Request::DeleteStack("pr"));
+    assert_eq!(
+        answer,
+        ["the files of volume pr_data on n2 are deleted; it has no backup"]
+    );
+    cluster.delete("pr");
+    assert_eq!(cluster.objects("pr"), NOTHING);
+}
+
+#[test]
+fn a_volume_to_which_another_stack_has_written_stays_when_that_stack_is_gone() {
+    let mut cluster = with_preview();
+    cluster.deploy("shop", ExpiryChange::Renew, mounting("pr_data", false));
+    cluster.delete("shop");
+    cluster.wait(HOUR);
+    assert_eq!(cluster.objects("pr"), ONLY_DATA);
+}
+
+#[test]
+fn what_the_rollback_of_another_stack_needs_stays() {
+    let mut cluster = with_preview();
+    cluster.deploy("shop", ExpiryChange::Renew, |spec| {
+        mounting("pr_data", true)(spec);
+        spec.task.networks[0].network = "pr_net".to_owned();
+        spec.task.containers[0].secrets = vec![FileReference::new("pr_key")];
+        spec.task.containers[0].image = "pr_db".to_owned();
+    });
+    for replicas in [1, 2] {
+        cluster.deploy("shop", ExpiryChange::Renew, |spec| {
+            spec.task.containers[0].env = vec![format!("N={replicas}")];
+        });
+    }
+    let (state, build) = (&cluster.world.state, cluster.command_of("pr"));
+    assert!(check_build(state, &build, "pr_db:latest").is_err());
+    assert!(check_build(state, &build, "pr_web:latest").is_ok());
+    let kept = [
+        "network pr_net",
+        "secret pr_key",
+        "image pr_db:latest",
+        "volume pr_data",
+    ]
+    .map(|object| {
+        format!("{object} is kept, because service shop_db uses it, or can roll back to it")
+    });
+    assert_eq!(cluster.answer(Request::DeleteStack("pr")), kept);
+    cluster.wait(HOUR);
+    assert_eq!(cluster.objects("pr"), WHOLE[1..]);
+    assert_eq!(clean_up(&cluster.world.state, cluster.world.now), []);
+    cluster.delete("shop");
+    assert_eq!(cluster.objects("pr"), ONLY_DATA);
+    assert_eq!(cluster.world.state.stacks().count(), 0);
+}
+
+#[test]
+fn each_node_and_slot_loses_its_volume() {
+    for (mode, source) in [
+        (ServiceMode::Global {}, "pr_data"),
+        (ServiceMode::Global {}, "pr_{{.Node.Hostname}}"),
+        (ServiceMode::Replicated { replicas: 2 }, "pr_{{.Task.Slot}}"),
+    ] {
+        let mut cluster = Cluster::new();
+        cluster.deploy("pr", PREVIEW, |spec| {
+            mounting(source, false)(spec);
+            (spec.mode, spec.task.placement.constraints) = (mode, Vec::new());
+        });
+        assert_eq!(cluster.disks.len(), 2, "{source}");
+        cluster.wait(HOUR);
+        assert_eq!(cluster.objects("pr"), NOTHING, "{source}");
+    }
+}
+
+#[test]
+fn a_node_that_returns_deletes_the_old_copy_and_the_new_instance_keeps_its_own() {
+    for has_reported in [true, false] {
+        let mut cluster = Cluster::new();
+        cluster.silent = (!has_reported).then_some(2);
+        cluster.deploy("pr", PREVIEW, |_| {});
+        let first = find(&cluster.world.state, "pr").unwrap().clone();
+        cluster.world.node_is(2, NodeState::Down);
+        let command = deletion(&cluster.world.state, &first, ReliantRoutes::Refuse).unwrap();
+        cluster.world.ok(command.clone());
+        let refusal = cluster.start("pr", PREVIEW, |_| {});
+        assert_eq!(refusal, Err(Rejection::StackBeingDeleted("pr".to_owned())));
+        cluster.wait(HOUR);
+        assert_eq!(cluster.objects("pr"), ["pr_data@n2"]);
+
+        cluster.deploy("pr", PREVIEW, |spec| {
+            spec.task.placement.constraints.clear()
+        });
+        // A client that has lost its answer repeats the request.
+        cluster.world.ok(command);
+        cluster.silent = None;
+        cluster.world.node_is(2, NodeState::Ready);
+        cluster.run(20);
+        assert_eq!(
+            cluster.objects("pr"),
+            [&WHOLE[..5], &["pr_data@n1"]].concat()
+        );
+        assert_eq!(cluster.world.state.stack(&first.id), None);
+    }
+}
+
+#[test]
+fn a_host_that_joins_again_deletes_its_copy() {
+    let mut cluster = with_preview();
+    cluster.world.node_is(2, NodeState::Down);
+    cluster.world.ok(Command::RemoveNode { id: node_id(2) });
+    cluster.wait(HOUR);
+    cluster.wait(AWAITS_HOSTS / 2);
+    cluster.world.ok(Command::AddNode {
+        node: Box::new(crate::testing::node(2)),
+    });
+    assert_eq!(cluster.objects("pr"), ["pr_data@n2"]);
+    cluster.run(20);
+    assert_eq!(cluster.objects("pr"), NOTHING);
+}
+
+fn return_to(cluster: &mut Cluster, backup: &State) -> Vec<String> {
+    let supply = images::backups::Supply::default();
+    let plan = restore::plan(&cluster.world.state, backup, &supply, &mut cluster.random).unwrap();
+    for command in plan.commands {
+        cluster.world.ok(command);
+    }
+    plan.changes
+}
+
+#[test]
+fn a_restore_suspends_each_expiry_until_the_next_deployment() {
+    let mut cluster = with_preview();
+    let backup = cluster.world.state.clone();
+    let lines = return_to(&mut cluster, &backup);
+    assert_eq!(
+        lines,
+        ["suspend the expiry of stack pr until its next deployment"]
+    );
+    assert_eq!(return_to(&mut cluster, &backup), NOTHING);
+    cluster.wait(HOUR * 100);
+    assert_eq!(cluster.objects("pr"), WHOLE);
+    cluster.deploy("pr", ExpiryChange::Renew, |_| {});
+    cluster.wait(HOUR);
+    assert_eq!(cluster.objects("pr"), NOTHING);
+
+    // A preview that has expired since the backup returns as a preview.
+    return_to(&mut cluster, &backup);
+    cluster.wait(HOUR * 100);
+    let expiry = find(&cluster.world.state, "pr").unwrap().expiry;
+    assert!(expiry.unwrap().is_suspended);
+
+    let mut host = crate::testing::node(3);
+    host.manager = Some(crate::model::ManagerInfo {
+        raft_id: 9,
+        address: "10.0.0.3:2377".parse().unwrap(),
+    });
+    let restored = restore::on_new_host(&backup, host, None, cluster.world.now).unwrap();
+    assert!(find(&restored, "pr").unwrap().expiry.unwrap().is_suspended);
+}
+
+#[test]
+fn a_restored_stack_does_not_inherit_the_expiry_of_a_later_one_of_its_name() {
+    let mut cluster = Cluster::new();
+    cluster.deploy("pr", ExpiryChange::Renew, |_| {});
+    let backup = cluster.world.state.clone();
+    cluster.remove_services("pr");
+    cluster.deploy("pr", PREVIEW, |_| {});
+    return_to(&mut cluster, &backup);
+    cluster.deploy("pr", ExpiryChange::Renew, |_| {});
+    cluster.wait(HOUR * 2);
+    assert_eq!(cluster.objects("pr"), WHOLE);
+}
+
+#[test]
+fn a_preview_has_no_scheduled_backups_and_no_notifications() {
+    let mut cluster = Cluster::new();
+    for (stack, expiry) in [("pr", PREVIEW), ("shop", ExpiryChange::Renew)] {
+        cluster.deploy(stack, expiry, |spec| {
+            spec.labels
+                .insert(format!("{BACKUP_LABEL}{stack}_data"), "files".to_owned());
+        });
+    }
+    let planned = backup_schedule::planned(&cluster.world.state);
+    assert_eq!(Vec::from_iter(planned.into_keys()), ["shop_data"]);
+
+    cluster.world.node_is(2, NodeState::Down);
+    cluster.wait(HOUR / 4);
+    let (state, now) = (&cluster.world.state, cluster.world.now.after(HOUR / 4));
+    let mut notifier = Notifier::default();
+    notifications::observe(&mut notifier, state, &[], now);
+    let subjects = Vec::from_iter(notifier.incidents.iter().map(|one| &one.subject));
+    assert_eq!(subjects, ["n2", "shop_db"]);
+    let findings = crate::findings::all(state, now);
+    assert!(findings.iter().any(|found| found.subject == "pr_db"));
+}
+
+#[test]
+fn the_image_of_a_preview_that_was_never_deployed_goes_after_a_day() {
+    let mut cluster = Cluster::new();
+    cluster.build("pr");
+    cluster.build("shop");
+    cluster.wait(HOUR * 23);
+    assert_eq!(cluster.objects(""), ["pr_db:latest", "shop_db:latest"]);
+    cluster.wait(HOUR);
+    cluster.wait(HOUR);
+    assert_eq!(cluster.objects(""), ["shop_db:latest"]);
+}
