@@ -34,6 +34,7 @@ const EXAMPLES: &[(&str, &str)] = &[
     ("cluster backup", "prod.backup"),
     ("cluster backup-key", ""),
     ("cluster backups ls", ""),
+    ("cluster backups rm", "20270102T031500Z"),
     ("cluster backups run", ""),
     ("cluster inspect", ""),
     ("cluster restore", "prod.backup"),

@@ -131,6 +131,12 @@ pub(crate) struct StackDeployArgs {
     pub(crate) unguarded: UnguardedFlag,
     #[command(flatten)]
     pub(crate) data_loss: super::volume::DataLossFlag,
+    /// Make a new stack a preview, which is removed with its volumes after this time
+    ///
+    /// The time, such as 72h or 3d, starts again with each deployment. A preview gets no scheduled backups, sends no
+    /// notifications, and stores the images that it builds under its own names. The value `never` makes it permanent.
+    #[arg(long, value_name = "DURATION", value_parser = crate::values::lifetime, help_heading = "Preview")]
+    pub(crate) expires: Option<swarmlet_core::model::ExpiryChange>,
     /// Description for `stack history`, truncated to 500 bytes
     #[arg(short, long, value_name = "TEXT", help_heading = "History")]
     pub(crate) message: Option<String>,
@@ -250,9 +256,14 @@ pub(crate) struct StackRollbackArgs {
 pub(crate) struct StackRmArgs {
     /// Do not ask for confirmation
     ///
-    /// The command asks only in a terminal.
+    /// The command asks only in a terminal, unless it would delete volumes of a stack that is not a preview.
     #[arg(short, long)]
     pub(crate) yes: bool,
+    /// Also delete the volumes and stored images that the stack has created
+    ///
+    /// Anything that another service needs is kept. With this flag, a stack that does not exist is not an error.
+    #[arg(short, long)]
+    pub(crate) volumes: bool,
     #[command(flatten)]
     pub(crate) unguarded: UnguardedFlag,
     /// Names of the stacks

@@ -33,6 +33,7 @@ pub(crate) async fn run(command: BackupsCommand, client: &Client) -> Result<()> 
             let rows = BackupRow::all(&answer.sets);
             Ok(print(&list(&rows, Style::of(&args.printed))?)?)
         }
+        BackupsCommand::Rm(args) => remove(args.set, args.yes, client).await,
         BackupsCommand::Run(args) => {
             let request = v1::RequestBackupRequest {};
             let answer = call(client.backup_schedules().request_backup(request)).await?;
@@ -41,6 +42,35 @@ pub(crate) async fn run(command: BackupsCommand, client: &Client) -> Result<()> 
                 false => wait(client, Timestamp(answer.set_ms)).await,
             }
         }
+    }
+}
+
+/// The leader removes the set only if the user has seen all its losses. They change if another set goes meanwhile.
+async fn remove(set: String, is_confirmed: bool, client: &Client) -> Result<()> {
+    let mut request = v1::RemoveBackupSetRequest {
+        set,
+        accepted: None,
+    };
+    loop {
+        let answer = call(client.backup_schedules().remove_backup_set(request.clone())).await?;
+        if answer.is_removed {
+            return Ok(print(&format!("{}\n", answer.location))?);
+        }
+        for loss in &answer.losses {
+            eprintln!("warning: {loss}");
+        }
+        let what = format!(
+            "This deletes backup set {}. It cannot be undone.",
+            answer.name
+        );
+        if !is_confirmed && !answer.losses.is_empty() {
+            super::volume_data::confirm(&what).await?;
+        } else if !is_confirmed && !crate::terminal::allows(&what).await? {
+            bail!("not confirmed; nothing has changed");
+        }
+        request.accepted = Some(v1::AcceptedLosses {
+            losses: answer.losses,
+        });
     }
 }
 

@@ -13,6 +13,7 @@ mod networks;
 mod notes;
 mod one_by_one;
 pub(super) mod outcome;
+mod preview;
 pub(super) mod provenance;
 #[cfg(test)]
 mod tests;
@@ -27,8 +28,8 @@ use ring::rand::SystemRandom;
 use swarmlet_compose::{Stack, is_of};
 use swarmlet_core::edit::Direction;
 use swarmlet_core::model::{
-    DeploymentId, MAX_SPEC_BYTES, NetworkSpec, Property, Provenance, Service, ServiceId,
-    ServiceSpec, StackBuild,
+    DeploymentId, ExpiryChange, MAX_SPEC_BYTES, NetworkSpec, Property, Provenance, Service,
+    ServiceId, ServiceSpec, StackBuild,
 };
 use swarmlet_core::{data_warnings, deployment, placeholders};
 use swarmlet_proto::v1;
@@ -80,11 +81,17 @@ pub(super) async fn deploy(
     (own.commit, own.is_dirty) = provenance::commit(&stack.directory)
         .await
         .unwrap_or_default();
+    if super::image::stack::warn_of_skipped(&stack, args) {
+        (own.commit, own.is_dirty) = Default::default();
+    }
+    let expiry = preview::expiry(&stack.name, args.expires, client).await?;
     let built_by = own.began_at.map(|began_at| StackBuild {
         stack: stack.name.clone(),
         began_at,
+        is_preview: matches!(expiry, ExpiryChange::After(_)),
     });
     let built = super::image::stack::build(&mut stack, built_by.as_ref(), args, client).await?;
+    preview::wait_for_name(&stack.name, client).await?;
     let changes = Changes::find(&stack, &built, args, client).await?;
     if args.plan.dry_run {
         require_external(&stack, Purpose::Plan, client).await?;
@@ -103,6 +110,11 @@ pub(super) async fn deploy(
     let id = new_id()?;
     let start = v1::DeploymentStart {
         rolls_back: args.rollback_on_failure,
+        lifetime_ns: match expiry {
+            ExpiryChange::Renew => None,
+            ExpiryChange::After(lifetime) => u64::try_from(lifetime.as_nanos()).ok(),
+            ExpiryChange::Lift => Some(0),
+        },
         ..start(&own, &args.wait)
     };
     match send(&id, &stack.name, &changes, &start, client).await {
@@ -110,6 +122,7 @@ pub(super) async fn deploy(
         sent => sent?,
     }
     provenance::check_message(&id, &own, client).await;
+    preview::report(&stack.name, expiry);
     let names = changes.services.iter().map(|put| put.spec.name.as_str());
     outcome::follow(&id, &names.collect::<Vec<_>>(), &args.wait, client).await
 }
@@ -163,6 +176,7 @@ pub(super) fn start(provenance: &Provenance, flags: &WaitFlags) -> v1::Deploymen
         user: format!("{user}@{}", system.nodename().to_string_lossy()),
         provenance: Some(provenance.into()),
         rolls_back: false,
+        lifetime_ns: None,
         patience_ns: u64::try_from(progress::patience(flags).as_nanos()).unwrap_or(u64::MAX),
     }
 }

@@ -55,6 +55,11 @@ impl Losses {
         }
     }
 
+    /// Whether it has more than notes.
+    pub(super) fn has_warnings(&self) -> bool {
+        self.0.iter().any(|loss| !loss.is_note)
+    }
+
     /// What a user at a terminal should confirm.
     pub(super) fn question(&self) -> Option<&str> {
         self.0

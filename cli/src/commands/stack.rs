@@ -1,5 +1,6 @@
 //! The `stack` commands. A stack is the services, networks, secrets and configs with the same namespace label.
 
+mod delete;
 mod history;
 mod remove;
 
@@ -9,7 +10,7 @@ use std::time::Instant;
 
 use anyhow::Result;
 use swarmlet_compose::{Deployed, NAMESPACE_LABEL, Stack};
-use swarmlet_core::model::{OneOff, RuntimeKind, Service, Task};
+use swarmlet_core::model::{OneOff, RuntimeKind, Service, StackPhase, Task};
 
 use super::project::existing;
 use super::project::files::Input;
@@ -138,12 +139,19 @@ async fn ls(args: &StackLsArgs, client: &Client) -> Result<()> {
         Err(ClientError::Unsupported(_)) => Vec::new(),
         latest => latest?,
     };
+    let (instances, now) = client.stacks().await?;
     let rows = stacks.into_iter().map(|(name, services)| {
+        let mut running = instances
+            .iter()
+            .filter(|stack| stack.phase == StackPhase::Running);
+        let expiry = running
+            .find(|stack| stack.name == name)
+            .and_then(|stack| stack.expiry);
         let deployment = latest
             .iter()
             .map(|(one, _)| one)
             .find(|one| one.stack == name);
-        StackRow::new(name, services, deployment)
+        StackRow::new(name, services, deployment).expiring(expiry, now)
     });
     let rows: Vec<StackRow> = rows.collect();
     print(&list(&rows, Style::of(&args.printed))?)?;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 use serde_json::{Value, json};
-use swarmlet_core::model::{Applied, Deployment, Timestamp, cut};
+use swarmlet_core::model::{Applied, Deployment, Expiry, Timestamp, cut};
 
 use super::{Row, ago, line};
 
@@ -23,6 +23,13 @@ pub(crate) struct StackRow {
     /// The number and the state of its latest deployment.
     deployment: Option<u32>,
     state: Option<String>,
+    /// The estimated end of a preview; absent while its expiry is suspended.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    expires_at: Option<Timestamp>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    preview: bool,
+    #[serde(skip)]
+    time_left: Option<String>,
 }
 
 impl StackRow {
@@ -32,21 +39,41 @@ impl StackRow {
             services,
             deployment: latest.map(|one| one.number),
             state: latest.map(|one| one.state.to_string()),
+            expires_at: None,
+            preview: false,
+            time_left: None,
+        }
+    }
+
+    pub(crate) fn expiring(self, expiry: Option<Expiry>, now: Timestamp) -> Self {
+        let left = expiry.map(|expiry| expiry.left(now));
+        Self {
+            expires_at: left.flatten().map(|left| now.after(left)),
+            preview: expiry.is_some(),
+            time_left: left.map(|left| match left {
+                Some(left) => format!("in {}", ago(left).to_lowercase()),
+                None => "suspended until the next deployment".to_owned(),
+            }),
+            ..self
         }
     }
 }
 
 impl Row for StackRow {
     const HEADERS: &'static [&'static str] = &["NAME", "SERVICES", "DEPLOYMENT"];
+    const EXTRA_HEADERS: &'static [&'static str] = &["EXPIRES"];
+    const OPTIONAL: &'static [&'static str] = &["ExpiresAt", "Preview"];
 
     fn cells(&self) -> Vec<String> {
         let latest = self.deployment.zip(self.state.as_ref());
         let latest = latest.map(|(number, state)| format!("{number} {state}"));
-        vec![
+        let mut cells = vec![
             self.name.clone(),
             self.services.to_string(),
             latest.unwrap_or_default(),
-        ]
+        ];
+        cells.extend(self.time_left.clone());
+        cells
     }
 
     fn id(&self) -> &str {

@@ -97,16 +97,6 @@ async fn ask(
         .buffer_unordered(AT_ONCE)
         .try_collect()
         .await?;
-    let builds = stack.parts().filter_map(|one| one.build.as_ref());
-    for name in builds.map(|one| &one.image).collect::<BTreeSet<_>>() {
-        let query = images.get(name).and_then(|image| image.query.as_ref());
-        if query.is_some_and(|query| query.answers.iter().any(|one| one.error.is_some())) {
-            eprintln!(
-                "warning: image {name} is not built, because its service has both image and build: pass --build to \
-                 build it"
-            );
-        }
-    }
     Ok(images)
 }
 

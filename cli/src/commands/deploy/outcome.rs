@@ -5,7 +5,8 @@ use std::process::ExitCode;
 
 use anyhow::{Result, bail};
 use swarmlet_core::model::{
-    Applied, AppliedAction, Deployment, DeploymentId, DeploymentState, Failure, PortRange, Protocol,
+    Applied, AppliedAction, Deployment, DeploymentId, DeploymentState, Failure, PortRange,
+    PortRoute, PortSpec, PortTls, Protocol,
 };
 use swarmlet_core::safe_rollback;
 use swarmlet_core::verdict::{Report, ServedPort};
@@ -173,12 +174,52 @@ pub(super) async fn report_ports(
     client: &Client,
 ) -> Result<()> {
     for one in reports {
-        for line in port_lines(&one.ports) {
+        // The service may have been removed meanwhile, and then has no address.
+        let service = match one.ports.iter().find(|port| !port.has_tls) {
+            Some(_) => client.service(&one.progress.name).await.ok(),
+            None => None,
+        };
+        let ports = service.map_or(Vec::new(), |service| service.spec.ports);
+        for line in address_lines(&one.ports, &ports) {
             report("service", &one.progress.name, &line)?;
         }
         certificate::follow(one, flags, client).await?;
     }
     Ok(())
+}
+
+/// A route with a host name has a URL. Its port does not answer for other names.
+fn address_lines(served: &[ServedPort], ports: &[PortSpec]) -> Vec<String> {
+    let (mut plain, mut sites) = (Vec::new(), Vec::new());
+    for one in served.iter().filter(|port| !port.has_tls) {
+        let specs = ports
+            .iter()
+            .filter(|port| (port.published, port.protocol) == (one.published, one.protocol));
+        let routes = Vec::from_iter(specs.map(|port| port.options.route.as_ref()));
+        let is_named =
+            |route: &Option<&PortRoute>| route.is_some_and(|route| !route.hosts.is_empty());
+        if routes.is_empty() || !routes.iter().all(is_named) {
+            plain.push(*one);
+        }
+        let verb = if one.answers {
+            "responds"
+        } else {
+            "is published"
+        };
+        let port = match one.published {
+            PortTls::HTTP_PORT => String::new(),
+            number => format!(":{number}"),
+        };
+        for route in routes.into_iter().flatten() {
+            for host in &route.hosts {
+                let line = format!("{verb} at http://{host}{port}{}", route.prefix());
+                if !sites.contains(&line) {
+                    sites.push(line);
+                }
+            }
+        }
+    }
+    [port_lines(&plain), sites].concat()
 }
 
 fn port_lines(ports: &[ServedPort]) -> Vec<String> {
@@ -233,6 +274,20 @@ mod tests {
             "responds on port 5432 of every node, for local clients only",
             "is published on port 53/udp of every node",
         ];
-        assert_eq!(port_lines(&ports), expected);
+        assert_eq!(address_lines(&ports, &[]), expected);
+
+        let published = [
+            "80,host=pr-1.example.com",
+            "81,host=a.example.com,path=/api/",
+            "81,path=/",
+        ];
+        let specs = published
+            .map(|text| crate::values::port(&format!("target=80,published={text}")).unwrap());
+        let expected = [
+            "responds on port 81 of every node",
+            "responds at http://pr-1.example.com",
+            "responds at http://a.example.com:81/api",
+        ];
+        assert_eq!(address_lines(&ports[1..3], &specs), expected);
     }
 }

@@ -43,18 +43,14 @@ pub(crate) async fn build(
     client: &Client,
 ) -> Result<BTreeSet<String>> {
     let is_asked = |build: &Build| build.always || args.builds.build;
-    let builds = stack.services.iter().filter_map(|one| one.build.as_ref());
-    let skipped = builds.filter(|build| !is_asked(build));
-    for image in skipped.map(|build| &build.image).collect::<BTreeSet<_>>() {
-        eprintln!(
-            "image {image} is not built, because its service has `image`: pass --build to build it"
-        );
-    }
     if !stack
         .parts()
         .any(|one| one.build.as_ref().is_some_and(is_asked))
     {
         return Ok(BTreeSet::new());
+    }
+    if built_by.is_some_and(|build| build.is_preview) {
+        stack.rename_builds(is_asked);
     }
     let nodes: Vec<Node> = client.nodes_by_id().await?.into_values().collect();
     let parts = parts(stack);
@@ -71,6 +67,25 @@ pub(crate) async fn build(
         }
     }
     Ok(references.into_iter().collect())
+}
+
+/// Warns of each image that has `build`, but is not built. Returns whether there is one: its code may be older than this
+/// directory.
+pub(crate) fn warn_of_skipped(stack: &Stack, args: &StackDeployArgs) -> bool {
+    let builds = || stack.parts().filter_map(|part| part.build.as_ref());
+    let is_built = |image: &str| {
+        builds()
+            .any(|build| (build.always || args.builds.build) && is_same_name(&build.image, image))
+    };
+    let images = builds().map(|build| &build.image);
+    let skipped = BTreeSet::from_iter(images.filter(|image| !is_built(image)));
+    for image in &skipped {
+        eprintln!(
+            "warning: image {image} is not built, because its service has both image and build, so it may lack the \
+             changes in this directory, and the history records no commit: pass --build to build it"
+        );
+    }
+    !skipped.is_empty()
 }
 
 /// Finds a wrong path before the first build starts, and in a dry run.
@@ -309,6 +324,13 @@ async fn build_all(
             )
         })?),
     };
+    // The cluster cannot remove a preview's image from the engine that has built it, so it gets a name there only if other
+    // builds start from it.
+    let mut contexts = wanted
+        .iter()
+        .flat_map(|one| one.build.additional_contexts.values());
+    let keeps_tags = built_by.is_none_or(|build| !build.is_preview)
+        || contexts.any(|context| matches!(context, BuildContext::Service(_)));
     let mut stored: Vec<Stored> = wanted.iter().map(|_| Stored::default()).collect();
     // Platform by platform, because a name in the engine has only the latest one, and other builds may start from it.
     for platform in wanted
@@ -323,8 +345,12 @@ async fn build_all(
             } else {
                 Meter::new(image)
             };
-            let call = job::call(&build, place, &images)
+            let mut call = job::call(&build, place, &images)
                 .with_context(|| format!("cannot build {image}"))?;
+            if !keeps_tags {
+                call.arguments
+                    .retain(|argument| !argument.starts_with("--tag="));
+            }
             let built = match &builder {
                 Builder::Here(docker) => {
                     engine::build_here(docker, call, platform, &meter, client).await

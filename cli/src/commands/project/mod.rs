@@ -1,6 +1,7 @@
 //! The Compose files of a command, and the stack and the services that it means.
 
 pub(super) mod files;
+mod instances;
 pub(crate) mod name;
 pub(super) mod volumes;
 

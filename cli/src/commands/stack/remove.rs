@@ -3,14 +3,16 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, ensure};
+use anyhow::{Result, bail, ensure};
 use swarmlet_compose::is_of;
 use swarmlet_core::diagnosis;
 use swarmlet_core::model::{
-    FileKind, Network, NodeId, NodeState, ProblemKind, Service, ServiceMode, StoredFile, Task,
+    FileKind, Network, NodeId, NodeState, ProblemKind, Service, ServiceMode, StackPhase,
+    StoredFile, Task,
 };
 use swarmlet_proto::v1;
 
+use super::delete::{Deletion, delete};
 use crate::args::StackRmArgs;
 use crate::client::{Client, ClientError, call, repeat};
 use crate::commands::Failures;
@@ -22,7 +24,7 @@ use crate::terminal;
 use crate::waiting::Wait;
 
 /// Pause between two looks at what is still in use.
-const LOOK: Duration = Duration::from_millis(300);
+pub(super) const LOOK: Duration = Duration::from_millis(300);
 
 /// How long a network may stay in use after the stack's tasks have stopped.
 const PATIENCE: Duration = Duration::from_secs(120);
@@ -44,11 +46,30 @@ pub(super) async fn rm(args: &StackRmArgs, client: &Client) -> Result<()> {
 
 async fn remove(client: &Client, removal: &Removal<'_>, args: &StackRmArgs) -> Result<()> {
     let name = removal.name;
+    let instance = client.stack(name).await?.instance;
+    if let Some(stack) =
+        instance.filter(|stack| args.volumes || stack.phase == StackPhase::Deleting)
+    {
+        let asked = Deletion {
+            is_confirmed: args.yes,
+            allow_unguarded: removal.allow_unguarded,
+        };
+        return delete(&stack, asked, client).await;
+    }
     let networks = networks_of(client, name).await?;
     let services = dependants_first(services_of(client, name).await?);
     let files = files_of(client, name).await?;
     let is_empty = services.is_empty() && networks.is_empty() && files.is_empty();
-    ensure!(!is_empty, missing(name));
+    if is_empty && args.volumes {
+        // A pipeline removes a preview that may have expired.
+        eprintln!("Stack {name} does not exist, so nothing was removed.");
+        return Ok(());
+    }
+    let left = losses::assess(v1::AssessedAction::RemoveStack, &[name], client).await?;
+    if is_empty {
+        left.print("");
+        bail!(missing(name));
+    }
     let names = Vec::from_iter(services.iter().map(|service| service.id.as_str()));
     losses::assess(v1::AssessedAction::RemoveServices, &names, client)
         .await?
@@ -89,6 +110,7 @@ async fn remove(client: &Client, removal: &Removal<'_>, args: &StackRmArgs) -> R
         client.remove_file(file.kind, file.id.as_str()).await?;
         report(file.kind.name(), &file.spec.name, &"removed")?;
     }
+    left.print("");
     Ok(())
 }
 
@@ -191,7 +213,7 @@ async fn stopped(stack: &str, mut services: Vec<Service>, client: &Client) -> Re
 }
 
 /// Names each host once that is down and still answers. The managers wait for its single writers without a limit.
-async fn name_silent_hosts(
+pub(super) async fn name_silent_hosts(
     tasks: &[Task],
     named: &mut BTreeSet<NodeId>,
     client: &Client,

@@ -7,7 +7,7 @@ use super::shop::{FIRST_ROWS, IMAGE, POSTGRES, Shop};
 const RESTORE: &str = "swarmlet volume restore --yes shop_data";
 
 /// The commands of `docs/reference/backups.md`.
-const REDIS_DUMP: &str = "redis-cli -e save >&2 && cat /data/dump.rdb";
+const REDIS_DUMP: &str = "redis-cli -e save >/dev/null && cat /data/dump.rdb";
 const REDIS_LOAD: &str = r#"redis-cli -e config set save "" && cat >/data/dump.rdb"#;
 
 fn start() -> Result<Shop> {
