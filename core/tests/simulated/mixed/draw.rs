@@ -94,12 +94,16 @@ const DATABASE_INCIDENTS: [Incident; 14] = [
 ];
 
 /// The commands of a careless operator. `play/operator.rs` explains them.
-const CARELESS_COMMANDS: [&str; 16] = [
+const CARELESS_COMMANDS: [&str; 20] = [
+    "preview pr|pr|pr|shop|staging 5s|20s|60s own|own|fixed|external",
+    "preview pr 5s|20s|never own|fixed",
+    "stack-delete shop|staging|pr|pr",
+    "deploy staging of-pr",
     "deploy shop",
     "deploy staging",
     "deploy staging own|own|own|external",
     "stack-rollback shop|staging|staging",
-    "stack-rm shop|staging|staging",
+    "stack-rm shop|shop|staging|staging|pr",
     "scale shop_plain|uploads 0|0|1",
     "scale db 1|2|3|3",
     "scale web 1|2|3",
@@ -109,7 +113,7 @@ const CARELESS_COMMANDS: [&str; 16] = [
     "volume-rm data|files|db-1|db-2",
     "volume-use data|files NODE",
     "copy-rm data|files NODE",
-    "move data|files NODE",
+    "move data|files|pr NODE",
     "remove-lost",
 ];
 

@@ -46,6 +46,11 @@ impl Writes {
         self.acknowledged.insert(name.to_owned(), content);
     }
 
+    /// An answer has named the deletion of a volume.
+    pub(super) fn give_up(&mut self, name: &str) {
+        self.acknowledged.remove(name);
+    }
+
     /// A destroyed host takes the writes that no other copy has.
     pub(super) fn excuse_fault(&mut self, simulation: &Simulation) {
         for name in Vec::from_iter(self.acknowledged.keys().cloned()) {
@@ -84,7 +89,16 @@ impl Writes {
                 lost = Some(format!("{} lacks writes of volume {name}", tasks[0].name()));
             }
             content.insert(self.count);
-            expected.insert(self.count);
+            // An expiry may take the writes of previews, and no others.
+            let is_kept = |task: &&Task| {
+                let service = simulation.state.service(&task.service);
+                service.is_some_and(|service| {
+                    !service.removing && !simulation.state.is_in_preview(service)
+                })
+            };
+            if tasks.iter().any(is_kept) {
+                expected.insert(self.count);
+            }
         }
         let mut all = self.acknowledged.iter();
         let deleted =

@@ -3,6 +3,9 @@
 //! ```text
 //! careless [ignoring=KIND]                 begins to track writes; a refusal of this kind is switched off
 //! yes deploy STACK [own|external]          `shop` is the whole site; others have its plain database, on the same volume
+//! yes deploy STACK of-pr                   it mounts the volume of the preview `pr`
+//! yes preview STACK TIME|never own|fixed|external
+//! yes stack-delete STACK                   `stack rm --volumes`
 //! yes stack-rollback|stack-rm STACK · yes scale SERVICE N · yes eject SERVICE SLOT
 //! yes backup|restore|volume-rm VOLUME      `restore` names a backup set
 //! yes recover VOLUME                       a restore without a set, for a volume that was listed on a lost host
@@ -18,14 +21,14 @@ use anyhow::{Context, Result, ensure};
 use swarmlet_core::command::Command;
 use swarmlet_core::losses::{self, Loss, LossKind, NodeAction, PresentFiles, Request};
 use swarmlet_core::model::{
-    HealthCheck, NAMESPACE_LABEL, Node, NodeId, Operation, OperationId, ServiceSpec, StackChange,
-    Task, Timestamp, VolumeCopy,
+    ExpiryChange, HealthCheck, NAMESPACE_LABEL, Node, NodeId, Operation, OperationId, ServiceSpec,
+    StackChange, Task, Timestamp, VolumeCopy,
 };
 use swarmlet_core::operations::members::{MemberVolumes, backup_name, plan_primary_load};
 use swarmlet_core::operations::plan_restore;
 use swarmlet_core::removal::{self, ReliantRoutes};
 use swarmlet_core::verdict::{self, Aim, Goal, Verdict};
-use swarmlet_core::{deployment, rejoin};
+use swarmlet_core::{deployment, rejoin, stacks};
 
 use super::super::writes::{Content, KEPT, Writes};
 use super::{Breach, Player, node_id};
@@ -69,8 +72,16 @@ impl Player {
             ["deploy", stack, ref how @ ..] => {
                 let specs = self.file(stack, how.first().copied());
                 let changes = changes(&mut self.simulation, specs);
-                self.start_deployment(stack, changes, None)
+                self.start_deployment(stack, changes, None, ExpiryChange::Renew)
             }
+            ["preview", stack, time, how] => {
+                let specs = self.file(stack, Some(how));
+                let changes = changes(&mut self.simulation, specs);
+                let seconds = time.trim_end_matches('s').parse().map(Duration::from_secs);
+                let expiry = seconds.map_or(ExpiryChange::Lift, ExpiryChange::After);
+                self.start_deployment(stack, changes, None, expiry)
+            }
+            ["stack-delete", stack] => self.delete_stack(stack),
             ["stack-rollback", stack] => {
                 let simulation = &mut self.simulation;
                 let target = deployment::target(&simulation.state, stack, None)?;
@@ -78,7 +89,7 @@ impl Player {
                     target.number,
                     deployment::rollback(&simulation.state, target, &mut simulation.random),
                 );
-                self.start_deployment(stack, changes, Some(number))
+                self.start_deployment(stack, changes, Some(number), ExpiryChange::Renew)
             }
             ["stack-rm", stack] => self.remove_stack(stack),
             ["scale", service, replicas] => self.scale(service, replicas),
@@ -131,7 +142,11 @@ impl Player {
     }
 
     fn file(&mut self, stack: &str, how: Option<&str>) -> Vec<ServiceSpec> {
-        let data = if how == Some("own") { stack } else { "data" };
+        let data = match how {
+            Some("own") => stack,
+            Some("of-pr") => "pr",
+            _ => "data",
+        };
         let plain = format!("volume={data}:/var/lib/postgresql/data");
         let mut services = vec![(format!("{stack}_plain"), vec![plain.as_str()])];
         if stack == "shop" {
@@ -147,7 +162,7 @@ impl Player {
             for mount in container
                 .mounts
                 .iter_mut()
-                .filter(|_| how != Some("external"))
+                .filter(|_| !matches!(how, Some("external" | "of-pr")))
             {
                 mount.options.volume.labels.clone_from(&spec.labels);
             }
@@ -167,6 +182,7 @@ impl Player {
         stack: &str,
         changes: Vec<StackChange>,
         restores: Option<u32>,
+        expiry: ExpiryChange,
     ) -> Result<()> {
         let mut shared = Vec::new();
         for change in &changes {
@@ -183,9 +199,25 @@ impl Player {
             }
         }
         start(&mut self.simulation, changes, |new| {
-            (new.stack, new.restores) = (stack.to_owned(), restores)
+            (new.stack, new.restores, new.expiry) = (stack.to_owned(), restores, expiry);
         })?;
         self.operator().writes.shared.extend(shared);
+        Ok(())
+    }
+
+    fn delete_stack(&mut self, name: &str) -> Result<()> {
+        let state = self.simulation.state.clone();
+        let stack = stacks::find(&state, name).context("no such stack")?;
+        let losses = self.assess(Request::DeleteStack(name))?;
+        let deletion = stacks::deletion(&state, stack, ReliantRoutes::Refuse);
+        self.simulation
+            .user(deletion.map_err(anyhow::Error::msg)?)?;
+        let named = losses
+            .into_iter()
+            .filter(|loss| loss.kind == LossKind::Data);
+        for volume in named.filter_map(|loss| loss.volume) {
+            self.operator().writes.give_up(&volume);
+        }
         Ok(())
     }
 
