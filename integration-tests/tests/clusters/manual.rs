@@ -6,6 +6,7 @@
 pub(crate) mod example;
 mod reader;
 mod tutorial;
+mod workflow;
 
 use std::{collections::BTreeSet, fs, path::Path};
 
@@ -199,6 +200,10 @@ const PAGES: &[(&str, Example)] = &[
         "docs/reference/continuous-backups.md",
         DoesNotRun("needs PostgreSQL: `recovery::continuous` recovers without swarmlet"),
     ),
+    (
+        "docs/guides/previews.md",
+        DoesNotRun("needs its own hosts: `workflow` runs all of it"),
+    ),
     ("docs/concepts.md", NO_EXAMPLE),
     ("docs/comparison.md", NO_EXAMPLE),
     ("docs/reference/aws.md", NO_EXAMPLE),
@@ -214,6 +219,7 @@ const PAGES: &[(&str, Example)] = &[
     ("docs/reference/images.md", NO_EXAMPLE),
     ("docs/reference/networks.md", NO_EXAMPLE),
     ("docs/reference/ports.md", NO_EXAMPLE),
+    ("docs/reference/previews.md", NO_EXAMPLE),
     ("docs/reference/secrets.md", NO_EXAMPLE),
     ("docs/reference/services.md", NO_EXAMPLE),
     ("docs/reference/volumes.md", NO_EXAMPLE),
