@@ -35,6 +35,7 @@ pub(crate) fn crowd(count: u32) -> State {
         is_retained: false,
         restored_volumes: Vec::new(),
         stack_rollback_version: None,
+        restarts: swarmlet_core::model::ServiceRestarts::default(),
         primary: swarmlet_core::model::PrimaryStatus::default(),
         failed_requests: swarmlet_core::model::FailedRequests::default(),
         scaling: None,

@@ -123,7 +123,7 @@ impl Entry {
             still_runs: false,
             seen: false,
             suspect: false,
-            attempt: task.status.restarts(),
+            attempt: task.status.restarts().max(task.restart.in_place),
             evidence: SuccessorEvidence::Missing,
             is_held: false,
             checked: None,
@@ -205,7 +205,10 @@ impl Entry {
         let task = self.task.as_ref().filter(|_| self.assigned)?;
         Some(Task {
             status: self.status.clone(),
-            restart: self.history,
+            restart: RestartHistory {
+                in_place: self.attempt,
+                ..self.history
+            },
             ..task.clone()
         })
     }

@@ -105,6 +105,7 @@ pub(crate) fn service(number: u128, name: &str, replicas: u32) -> Service {
         is_retained: false,
         restored_volumes: Vec::new(),
         stack_rollback_version: None,
+        restarts: swarmlet_core::model::ServiceRestarts::default(),
         primary: swarmlet_core::model::PrimaryStatus::default(),
         failed_requests: swarmlet_core::model::FailedRequests::default(),
         scaling: None,

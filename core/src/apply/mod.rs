@@ -31,6 +31,7 @@ mod primary;
 mod rebalance;
 mod rejection;
 mod release;
+mod restarts;
 mod restore;
 mod restored_volume;
 mod service;

@@ -7,7 +7,7 @@ use super::{Change, Outcome, Rejection, file, job_run, network};
 use crate::changed::Changed;
 use crate::model::{
     Conflict, FailedRequests, PortMode, PortSpec, Protocol, Scaling, Service, ServiceId,
-    ServiceMode, ServiceSpec, Version,
+    ServiceMode, ServiceRestarts, ServiceSpec, Version,
 };
 use crate::rules;
 use crate::state::State;
@@ -64,6 +64,7 @@ pub(super) fn create(
         is_retained: false,
         restored_volumes: Vec::new(),
         stack_rollback_version: None,
+        restarts: ServiceRestarts::default(),
         primary: crate::model::PrimaryStatus::default(),
     };
     state.services.insert(id.clone(), Arc::new(service));

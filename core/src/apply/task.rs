@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::{Change, Outcome, Rejection, failure, operation, release, volume};
+use super::{Change, Outcome, Rejection, failure, operation, release, restarts, volume};
 use crate::changed::Changed;
 use crate::command::NewTask;
 use crate::model::{
@@ -282,6 +282,9 @@ pub(super) fn report(
     if was_member && !before.state.is_terminal() {
         changed.extend(failure::note_end(state, change, id, &before));
         changed.extend(release::note_end(state, change, id));
+    }
+    if !before.state.is_terminal() {
+        changed.extend(restarts::note(state, change, id, &before));
     }
     Ok(changed)
 }

@@ -48,11 +48,14 @@ pub(super) fn versions(before: &State, after: &State) -> Result<(), Violation> {
     Ok(())
 }
 
-/// Records of failed requests, of roles and of the counts of a release are the only changes that keep the version.
+/// Records of failed requests, of restarts, of roles and of the counts of a release are the only changes that keep the version.
 fn with_counts_of<'a>(old: &'a Service, new: &Service) -> Cow<'a, Service> {
     let mut old = Cow::Borrowed(old);
     if old.primary != new.primary {
         old.to_mut().primary.clone_from(&new.primary);
+    }
+    if old.restarts != new.restarts {
+        old.to_mut().restarts.clone_from(&new.restarts);
     }
     if old.failed_requests != new.failed_requests {
         old.to_mut()

@@ -19,6 +19,7 @@ use super::one_off::{OneOff, OneOffCommand};
 use super::origins::Origins;
 use super::ports::PortSpec;
 use super::primary::PrimaryStatus;
+use super::restarts::ServiceRestarts;
 use super::route_option::RouteOption;
 use super::settings::{LbConfig, PrimaryCheck, ReleaseConfig, Triggers, UpdateConfig};
 use super::shared::Shared;
@@ -33,7 +34,7 @@ pub struct Service {
     /// Its identifier.
     #[serde(rename = "ID")]
     pub id: ServiceId,
-    /// Index of the last change, other than a record of failed requests, of roles or of the counts of a release.
+    /// Index of the last change, other than a record of failed requests, of restarts, of roles or of the counts of a release.
     pub version: Version,
     /// When it was created.
     pub created_at: Timestamp,
@@ -91,6 +92,9 @@ pub struct Service {
     /// The latest [`spec_version`](Self::spec_version) that came from a rollback of its stack.
     #[serde(skip)]
     pub stack_rollback_version: Option<Version>,
+    /// How often its tasks were restarted.
+    #[serde(skip)]
+    pub restarts: ServiceRestarts,
 }
 
 /// A restore that may have changed the format of a service's data, as in a major upgrade of a database.

@@ -480,4 +480,7 @@ pub struct RestartHistory {
     pub window_start: Timestamp,
     /// The earliest time at which the task may start.
     pub not_before: Timestamp,
+    /// [`ContainerStatus::restarts`], also while the task has no container. It is set only in the files of its node.
+    #[serde(skip)]
+    pub in_place: u32,
 }

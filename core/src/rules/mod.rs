@@ -84,6 +84,9 @@ pub(crate) const ABANDONED_COPIES: u32 = 6;
 /// The schema in which stacks have instances, which can expire.
 pub(crate) const STACK_INSTANCES: u32 = 6;
 
+/// The schema in which a service counts the restarts of its tasks.
+pub(crate) const COUNTED_RESTARTS: u32 = 6;
+
 /// Whether every manager applies the rules that came with this schema.
 pub(crate) fn is_in_force(state: &State, schema: u32) -> bool {
     let cluster = state.cluster();

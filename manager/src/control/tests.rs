@@ -138,6 +138,7 @@ fn no_credentials_are_shown() {
         is_retained: false,
         restored_volumes: Vec::new(),
         stack_rollback_version: None,
+        restarts: swarmlet_core::model::ServiceRestarts::default(),
         primary: swarmlet_core::model::PrimaryStatus::default(),
         failed_requests: swarmlet_core::model::FailedRequests::default(),
         scaling: None,

@@ -130,6 +130,10 @@ const LATER: &[(u32, &Path)] = &[
     // services.primary.awaits_dump and deposed_slots. They have no feature: the leader sets them only once schema 6 is in use.
     (6, &[4, 600, 700]),
     (6, &[4, 600, 701]),
+    // services.restarts. It has no feature: `apply` counts only once schema 6 is in use.
+    (6, &[4, 990]),
+    // tasks.restart.in_place, which only the files of a node have
+    (6, &[5, 13, 990]),
     // networks.spec.mtu
     (2, &[400, 4, 5]),
     // notifier

@@ -1,8 +1,9 @@
 //! Converts services.
 
 use swarmlet_core::model::{
-    Autoscale, Condition, Dependency, Gate, Milestone, Origins, PortSpec, Prerequisite, Rebalance,
-    RestoredVolume, Scaling, Service, ServiceMode, ServiceSpec, UpdateStatus,
+    Autoscale, Condition, Crash, Dependency, Gate, Milestone, Origins, PortSpec, Prerequisite,
+    Rebalance, RestoredVolume, Scaling, Service, ServiceMode, ServiceRestarts, ServiceSpec,
+    UpdateStatus,
 };
 
 use super::Malformed;
@@ -46,9 +47,18 @@ impl Field<v1::FormerPorts> for Vec<PortSpec> {
 record!(Service {
     id, version, spec, spec_version, removing, previous_spec, update_status, rebalance, addresses, waiting,
     runs, scaling, gate, former_ports, prefers_start_first, failed_requests, is_retained, restored_volumes,
-    stack_rollback_version, primary;
+    stack_rollback_version, primary, restarts;
     created_at = created_at_ms, updated_at = updated_at_ms
 });
+record!(ServiceRestarts {
+    total,
+    memory_kills,
+    crashes,
+    spec_version
+});
+settings!(ServiceRestarts);
+record!(Crash { slot, is_out_of_memory; at = at_ms });
+nested!(Crash);
 record!(RestoredVolume { name, earlier_images; at = at_ms });
 record!(Rebalance { moves_left; started_at = started_at_ms });
 record!(Autoscale {

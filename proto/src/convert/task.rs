@@ -162,5 +162,5 @@ nested!(
 );
 record!(Draining { version; since = since_ms });
 record!(RestartHistory {
-    failures, attempts; window_start = window_start_ms, not_before = not_before_ms
+    failures, attempts, in_place; window_start = window_start_ms, not_before = not_before_ms
 });

@@ -3010,6 +3010,28 @@ pub struct Service {
     pub stack_rollback_version: ::core::option::Option<u64>,
     #[prost(message, optional, tag = "600")]
     pub primary: ::core::option::Option<PrimaryStatus>,
+    #[prost(message, optional, tag = "990")]
+    pub restarts: ::core::option::Option<ServiceRestarts>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ServiceRestarts {
+    #[prost(uint64, tag = "1")]
+    pub total: u64,
+    #[prost(uint64, tag = "2")]
+    pub memory_kills: u64,
+    #[prost(message, repeated, tag = "3")]
+    pub crashes: ::prost::alloc::vec::Vec<Crash>,
+    #[prost(uint64, tag = "4")]
+    pub spec_version: u64,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Crash {
+    #[prost(uint32, tag = "1")]
+    pub slot: u32,
+    #[prost(uint64, tag = "2")]
+    pub at_ms: u64,
+    #[prost(bool, tag = "3")]
+    pub is_out_of_memory: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RestoredVolume {
@@ -3666,6 +3688,9 @@ pub struct RestartHistory {
     pub window_start_ms: u64,
     #[prost(uint64, tag = "4")]
     pub not_before_ms: u64,
+    /// Only in the files of a node.
+    #[prost(uint32, tag = "990")]
+    pub in_place: u32,
 }
 /// A named local volume, with the node that has its data.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

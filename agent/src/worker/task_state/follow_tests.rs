@@ -332,6 +332,18 @@ fn a_second_start_outlasts_the_agent_and_the_task() {
     );
 }
 
+#[test]
+fn an_agent_that_dies_during_a_restart_in_place_keeps_the_count() {
+    let mut entry = Entry::assigned(published(), NOW);
+    find(&mut entry, ContainerState::Interrupted { code: 0 }, 0, 1);
+    entry.begin_again(NOW);
+    entry.finished(Outcome::Removed, NOW);
+    let mut entry = Entry::assigned(entry.to_keep().unwrap(), NOW);
+    entry.update(published());
+    find(&mut entry, RUNS, 0, 2);
+    assert_eq!(entry.status.restarts(), 1);
+}
+
 /// Plays events at the given seconds, and returns the task's state and whether it serves after each one. An event is a
 /// result of the check, news of the dependencies, or only the time.
 fn play(events: &[(u64, &str)]) -> Vec<(TaskState, bool)> {

@@ -171,6 +171,7 @@ fn next(
         attempts: attempts.saturating_add(1),
         window_start,
         not_before: now.after(pause),
+        in_place: 0,
     };
     Some((history, pause))
 }

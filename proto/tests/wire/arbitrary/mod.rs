@@ -204,6 +204,16 @@ fn service() -> impl Strategy<Value = Service> {
                     earlier_images: vec!["db:1".to_owned()],
                 })),
                 stack_rollback_version: prefers_start_first.then_some(spec_version),
+                restarts: ServiceRestarts {
+                    total: spec_version.0,
+                    memory_kills: updated_at.0,
+                    crashes: Vec::from_iter(removing.then_some(Crash {
+                        slot: 2,
+                        at: updated_at,
+                        is_out_of_memory: prefers_start_first,
+                    })),
+                    spec_version,
+                },
                 failed_requests,
                 primary,
                 scaling,
@@ -301,6 +311,7 @@ fn restart_history() -> impl Strategy<Value = RestartHistory> {
             attempts,
             window_start,
             not_before,
+            in_place: attempts % 3,
         },
     )
 }
