@@ -68,7 +68,7 @@ fn rule(
     let variant = listed.map(|word| word[..1].to_uppercase() + &word[1..]);
     match field.kind() {
         Kind::Message(entry) if field.is_map() => match listed? {
-            "labels" | "details" => variant,
+            "labels" | "driver" | "details" => variant,
             _ => Some(format!(
                 "Values(&{})",
                 rule(&entry.map_entry_value_field(), listed, messages)?

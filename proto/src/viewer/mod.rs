@@ -63,6 +63,7 @@ enum Rule {
     Prose,
     Name,
     Labels,
+    Driver,
     Details,
     /// A map whose keys are shown.
     Values(&'static Rule),
@@ -125,6 +126,11 @@ impl Filter<'_> {
             Rule::Labels => {
                 let Entry { key, value } = Entry::decode(value).ok()?;
                 let value = viewer::label(&key, &value)?.to_owned();
+                Entry { key, value }.encode_to_vec()
+            }
+            Rule::Driver => {
+                let Entry { key, value } = Entry::decode(value).ok()?;
+                let value = viewer::driver_option(&key, &value)?.to_owned();
                 Entry { key, value }.encode_to_vec()
             }
             Rule::Details if viewer::is_plain_detail(&Entry::decode(value).ok()?.key) => {

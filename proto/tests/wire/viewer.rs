@@ -216,3 +216,91 @@ fn check_lists((_, _, nodes, networks, (files, volumes, _), services, tasks): ar
         ]
     );
 }
+
+#[test]
+fn a_viewer_can_tell_how_a_volume_is_backed_up_and_whether_it_is_local() {
+    use swarmlet_core::model::{BackupMethod, Dump, ServiceSpec};
+
+    let seen = |spec: &ServiceSpec| {
+        let services = vec![v1::Service {
+            spec: Some(spec.into()),
+            ..Default::default()
+        }];
+        let shown = filtered(
+            "Control/ListServices",
+            &v1::ListServicesResponse {
+                version: 1,
+                services,
+            },
+        );
+        assert!(!String::from_utf8_lossy(&shown).contains("hunter2"));
+        let mut answer = v1::ListServicesResponse::decode(&shown[..]).unwrap();
+        ServiceSpec::try_from(answer.services.remove(0).spec.unwrap()).unwrap()
+    };
+    let mut spec = swarmlet_core::fixtures::spec("db");
+    spec.task.containers[0].mounts = vec![swarmlet_core::fixtures::volume("data")];
+    let dump = |command| BackupMethod::Dump(Dump::new(command, None));
+    for (mark, expected) in [
+        ("files", BackupMethod::Files),
+        ("live", BackupMethod::Live),
+        ("mariadb", dump("mariadb")),
+        ("postgres-continuous", dump("postgres")),
+        ("dump:pg_dump hunter2", dump("[hidden]")),
+    ] {
+        spec.labels
+            .insert("swarmlet.backup.data".to_owned(), mark.to_owned());
+        assert_eq!(
+            Vec::from_iter(seen(&spec).backup_marks()),
+            [("data", expected)]
+        );
+    }
+    for (kind, device, is_local) in [
+        ("nfs", "hunter2", false),
+        ("hunter2", "a:/hunter2", false),
+        ("none", "/hunter2", true),
+    ] {
+        let options = [
+            ("type", kind),
+            ("device", device),
+            ("o", "hunter2"),
+            ("hunter2", "1"),
+        ];
+        let driver = &mut spec.task.containers[0].mounts[0].options.volume.driver;
+        driver.options = options
+            .map(|(key, value)| (key.to_owned(), value.to_owned()))
+            .into();
+        assert_eq!(
+            seen(&spec).shared_volumes(None).len(),
+            usize::from(is_local),
+            "{kind}"
+        );
+    }
+}
+
+#[test]
+fn a_viewer_learns_that_the_last_backup_is_missing() {
+    let answer = |unmounted: &str| {
+        let missing = Some(v1::LostSet {
+            set_ms: 7,
+            unmounted: Some(unmounted.to_owned()),
+            ..Default::default()
+        });
+        let observed = Some(v1::DestinationState {
+            missing,
+            ..Default::default()
+        });
+        let schedule = Some(v1::BackupSchedule {
+            observed,
+            ..Default::default()
+        });
+        v1::BackupScheduleResponse {
+            schedule,
+            ..Default::default()
+        }
+    };
+    let shown = filtered("BackupSchedules/InspectBackups", &answer("/hunter2"));
+    assert_eq!(
+        v1::BackupScheduleResponse::decode(&shown[..]).unwrap(),
+        answer("[hidden]")
+    );
+}

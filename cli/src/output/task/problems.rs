@@ -3,6 +3,7 @@
 use swarmlet_core::model::{
     ContainerStatus, DiskUser, Node, NodeState, ProblemKind, Task, TaskState, Timestamp,
 };
+use swarmlet_core::viewer::HIDDEN;
 
 /// A range of closed ports has one cause.
 const MAX_PORTS: usize = 3;
@@ -45,6 +46,10 @@ pub(super) fn add_starts(problems: &mut String, task: &Task) {
 fn full_disk(task: &Task, node: &Node) -> Option<String> {
     let is_concerned = task.is_live() || task.status.state == TaskState::Failed;
     let mounts = |source: &String| {
+        // For a viewer, all paths look the same.
+        if source == HIDDEN {
+            return false;
+        }
         let mut mounts = task.spec.containers.iter().flat_map(|it| &it.mounts);
         mounts.any(|mount| {
             mount.source.trim_end_matches('/') == source.trim_end_matches('/')
@@ -99,4 +104,35 @@ fn port_problem(task: &Task, node: &Node) -> Option<String> {
                 problem.port, problem.protocol, problem.reason
             )
         })
+}
+
+#[cfg(test)]
+mod tests {
+    use swarmlet_core::fixtures;
+    use swarmlet_core::model::{MountKind, Problem, Role};
+
+    use super::*;
+    use crate::output::samples;
+
+    #[test]
+    fn a_hidden_path_is_not_taken_for_the_mount_of_a_task() {
+        for (path, is_blamed) in [("/srv", true), (HIDDEN, false)] {
+            let mut node = samples::node(1, "host1", Role::Worker);
+            let kind = ProblemKind::Disk {
+                user: DiskUser::Mount,
+                path: path.to_owned(),
+                free_bytes: 0,
+                total_bytes: 1,
+            };
+            node.problems = vec![Problem {
+                since: samples::NOW,
+                kind,
+            }];
+            let mut mount = fixtures::volume(path);
+            mount.kind = MountKind::Bind;
+            let mut task = samples::task(&samples::service(1, "web", 1), 1, 1, TaskState::Running);
+            task.spec.containers[0].mounts = vec![mount];
+            assert_eq!(full_disk(&task, &node).is_some(), is_blamed);
+        }
+    }
 }

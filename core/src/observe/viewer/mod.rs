@@ -9,7 +9,9 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::LazyLock;
 
-use crate::model::{NAMESPACE_LABEL, Node, OneOff, TaskId};
+use crate::model::{
+    BACKUP_LABEL, BackupMethod, NAMESPACE_LABEL, Node, OneOff, TaskId, VolumeDriver,
+};
 use crate::state::State;
 use crate::{moment, schema};
 
@@ -39,10 +41,28 @@ pub fn older_manager(state: &State) -> Option<&Node> {
 pub fn label<'a>(key: &str, value: &'a str) -> Option<&'a str> {
     match key {
         NAMESPACE_LABEL | OneOff::LABEL => Some(value),
-        // Any other value is a dump command.
-        _ if key.starts_with("swarmlet.backup.") => {
-            Some(if value == "files" { value } else { HIDDEN })
-        }
+        // A mark must stay valid, or its volume would seem to have no backups.
+        _ if key.starts_with(BACKUP_LABEL) => Some(match BackupMethod::parse(value) {
+            None => HIDDEN,
+            Some(_) if value.starts_with("dump:") => "dump:[hidden]",
+            Some(_) => value,
+        }),
+        _ => None,
+    }
+}
+
+/// The value of a volume driver's option for a viewer; `None` if even its key is hidden. What remains says only whether
+/// the volume is a network file system, which would otherwise count as a directory on its node.
+#[must_use]
+pub fn driver_option<'a>(key: &str, value: &'a str) -> Option<&'a str> {
+    let alone = VolumeDriver {
+        options: [(key.to_owned(), value.to_owned())].into(),
+        ..VolumeDriver::default()
+    };
+    match key {
+        "type" if alone.is_shared() => Some(value),
+        "device" if alone.is_shared() => Some("//[hidden]"),
+        "type" | "device" | "o" => Some(HIDDEN),
         _ => None,
     }
 }
