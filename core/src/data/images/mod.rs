@@ -54,4 +54,5 @@ pub use copies::{
 pub use names::{
     ImageError, check_content, find, foreign_builds, pin, plain_name, remove, services_with,
 };
+pub(crate) use problems::{ProblemOwner, problems_by_owner};
 pub use problems::{copies_of, problems, wanted_copies};

@@ -8,6 +8,12 @@ use super::names::services_with;
 use crate::model::Digest;
 use crate::state::State;
 
+/// What has a problem, by its name.
+pub(crate) enum ProblemOwner<'a> {
+    Image(&'a str),
+    Service(&'a str),
+}
+
 /// The number of copies that the nodes allow.
 #[must_use]
 pub fn wanted_copies(state: &State) -> usize {
@@ -25,6 +31,11 @@ pub fn copies_of(state: &State, blobs: impl Iterator<Item = Digest>) -> usize {
 /// One sentence for each image and each service with a problem, which says what to do after a colon.
 #[must_use]
 pub fn problems(state: &State) -> Vec<String> {
+    let problems = problems_by_owner(state).into_iter();
+    problems.map(|(_, text)| text).collect()
+}
+
+pub(crate) fn problems_by_owner(state: &State) -> Vec<(ProblemOwner<'_>, String)> {
     let (mut problems, mut covered) = (Vec::new(), BTreeSet::new());
     let pinned = state.pinned_images();
     for image in state.images() {
@@ -44,19 +55,17 @@ pub fn problems(state: &State) -> Vec<String> {
             ),
         };
         let blobs: Vec<Digest> = image.content.blobs().collect();
-        problems.extend(problem(
-            state,
-            &subject,
-            &blobs,
-            "push the image again with `swarmlet image push IMAGE`",
-        ));
+        let remedy = "push the image again with `swarmlet image push IMAGE`";
+        let text = problem(state, &subject, &blobs, remedy);
+        problems.extend(text.map(|text| (ProblemOwner::Image(&image.name), text)));
         covered.extend(blobs);
     }
     for service in state.services().filter(|service| !service.removing) {
         let mut blobs = service.spec.task.blobs();
         blobs.retain(|digest| !covered.contains(digest));
         let subject = format!("the image or a directory of service {}", service.spec.name);
-        problems.extend(problem(state, &subject, &blobs, "deploy the service again"));
+        let text = problem(state, &subject, &blobs, "deploy the service again");
+        problems.extend(text.map(|text| (ProblemOwner::Service(&service.spec.name), text)));
     }
     problems
 }

@@ -126,8 +126,8 @@ fn assess_writers(state: &State, own: &[(Storage, Writer<'_>)]) -> Result<Vec<Lo
         .collect())
 }
 
-/// A sentence and a remedy for each database whose files another stack claims.
-pub(crate) fn shared_databases(state: &State) -> Vec<(String, &'static str)> {
+/// The service, a sentence and a remedy for each database whose files another stack claims.
+pub(crate) fn shared_databases(state: &State) -> Vec<(&str, String, &'static str)> {
     let (all, mut found) = (all_writers(state), BTreeMap::new());
     for (storage, writers) in &all {
         for database in writers.iter().filter(|it| it.is_database_of_stack()) {
@@ -140,7 +140,10 @@ pub(crate) fn shared_databases(state: &State) -> Vec<(String, &'static str)> {
             }
         }
     }
-    found.into_values().collect()
+    let found = found.into_iter();
+    found
+        .map(|((service, _), (text, remedy))| (service.as_str(), text, remedy))
+        .collect()
 }
 
 fn conflicts(state: &State, storage: &Storage, writer: &Writer<'_>, other: &Writer<'_>) -> bool {

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use super::Finding;
 use super::FindingLevel::{Ok, Warning};
+use super::{Finding, FindingObject};
 use crate::model::{HostPhase, Service, Task, Timestamp};
 use crate::state::State;
 use crate::{aws_roles, hosts};
@@ -45,7 +45,7 @@ fn host_role(state: &State, service: &Service) -> Option<Finding> {
         "host role",
         format!("these tasks have {way}, so they can use the IAM role of their host: {}", names.join(", ")),
         "remove this setting, or run the service on hosts with a role for workers (docs/guides/aws.md#security)",
-    ))
+    ).named("host-role").about(FindingObject::Service(service.spec.name.clone())))
 }
 
 fn group(state: &State, now: Timestamp) -> Option<Finding> {
@@ -58,11 +58,15 @@ fn group(state: &State, now: Timestamp) -> Option<Finding> {
             "the Auto Scaling group cannot remove an unneeded host yet: task {} has not moved to another node",
             task.name()
         );
-        return Some(Warning.of(
-            "hosts",
-            text,
-            &format!("see `swarmlet service ps {}`", task.service_name),
-        ));
+        return Some(
+            Warning
+                .of(
+                    "hosts",
+                    text,
+                    &format!("see `swarmlet service ps {}`", task.service_name),
+                )
+                .named("scale-in-blocked"),
+        );
     }
     Some(match scaling.phase {
         HostPhase::Stuck | HostPhase::Refused => Warning

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::FindingLevel::{self, Problem, Warning};
-use super::{BACKUP, Finding, counted};
+use super::{BACKUP, Finding, FindingObject, counted};
 use crate::model::{BackupMethod, BackupSchedule, LastBackup, Operation, Task, Timestamp, Volume};
 use crate::moment::ago;
 use crate::operations::members::{
@@ -29,7 +29,8 @@ pub(super) fn find(state: &State, now: Timestamp) -> Vec<Finding> {
     let in_use: BTreeSet<String> = members.flat_map(Task::plain_volumes).collect();
     let mut found = Vec::new();
     for volume in state.volumes().filter(|it| !it.is_per_node) {
-        found.extend(absent(state, volume, &in_use, now));
+        let object = FindingObject::Volume(volume.name.clone());
+        found.extend(object.owning(absent(state, volume, &in_use, now)));
     }
     found.extend(last_backups(state));
     found.extend(MemberVolumes::all(state).filter_map(|members| incomplete(members, now)));
@@ -42,10 +43,19 @@ pub(super) fn find(state: &State, now: Timestamp) -> Vec<Finding> {
         found.extend(failing(schedule));
         found.extend(unmarked(state, &in_use));
     }
-    found.extend(images::problems(state).iter().map(|problem| {
-        let (text, remedy) = problem.split_once(": ").unwrap_or((problem, ""));
-        Problem.of("images", text, remedy)
-    }));
+    for (owner, problem) in images::problems_by_owner(state) {
+        let object = match owner {
+            images::ProblemOwner::Image(name) => FindingObject::Image(name.to_owned()),
+            images::ProblemOwner::Service(name) => FindingObject::Service(name.to_owned()),
+        };
+        let (text, remedy) = problem.split_once(": ").unwrap_or((&problem, ""));
+        found.push(
+            Problem
+                .of("images", text, remedy)
+                .named("image-copies")
+                .about(object),
+        );
+    }
     found
 }
 
@@ -91,7 +101,11 @@ fn absent(
 
 pub(super) fn unchecked_dumps(service: &crate::model::Service) -> impl Iterator<Item = Finding> {
     let texts = backup_schedule::unchecked_dumps(&service.spec);
-    texts.map(|text| Warning.of(BACKUPS, text, backup_schedule::UNCHECKED_REMEDY))
+    texts.map(|text| {
+        Warning
+            .of(BACKUPS, text, backup_schedule::UNCHECKED_REMEDY)
+            .named("dump-unchecked")
+    })
 }
 
 /// Clients wait for a restore that is not running. A restored cluster reports its own failures.
@@ -100,16 +114,23 @@ fn incomplete(members: MemberVolumes<'_>, now: Timestamp) -> Option<Finding> {
     if members.operations().any(Operation::is_active) {
         return Some(Finding::unclear(super::RESTORE_INCOMPLETE, name));
     }
+    let object = FindingObject::Service(name.clone());
     if members.awaits_dump() {
         let advice = format!(
             "the leader loads the dump when a healthy primary is listed by `swarmlet service ps {name}`"
         );
-        return Some(Warning.of(BACKUPS, text, &advice));
+        return Some(
+            Warning
+                .of(BACKUPS, text, &advice)
+                .named("restore-waiting")
+                .about(object),
+        );
     }
     Some(
         Problem
             .of(BACKUPS, text, &restore_advice(members))
             .posted(super::RESTORE_INCOMPLETE, name, Some(now))
+            .about(object)
             .outage(),
     )
 }
@@ -132,9 +153,11 @@ fn last_backups(state: &State) -> Vec<Finding> {
         .into_iter()
         .flat_map(|schedule| &schedule.shared_volumes);
     let all = local.chain(shared.map(|note| (note.volume.clone(), &note.backup)));
-    let found =
-        all.flat_map(|(name, backup)| [shrunk(&name, backup), live_database(state, &name, backup)]);
-    found.flatten().collect()
+    let found = all.flat_map(|(name, backup)| {
+        let own = [shrunk(&name, backup), live_database(state, &name, backup)];
+        FindingObject::Volume(name).owning(own.into_iter().flatten())
+    });
+    found.collect()
 }
 
 fn live_database(state: &State, name: &str, backup: &LastBackup) -> Option<Finding> {
@@ -276,13 +299,15 @@ fn unmarked(state: &State, in_use: &BTreeSet<String>) -> Option<Finding> {
     let names = names.filter(|name| in_use.contains(*name) && !marked.contains_key(*name));
     let names = Vec::from_iter(names.filter(|name| !backup_schedule::is_skipped(state, name)));
     (!names.is_empty()).then(|| {
-        Warning.of(
-            BACKUPS,
-            format!(
-                "these volumes are in use, but not backed up: {}",
-                names.join(", ")
-            ),
-            &backup_schedule::mark_advice(state, &names),
-        )
+        Warning
+            .of(
+                BACKUPS,
+                format!(
+                    "these volumes are in use, but not backed up: {}",
+                    names.join(", ")
+                ),
+                &backup_schedule::mark_advice(state, &names),
+            )
+            .named("backup-unmarked")
     })
 }

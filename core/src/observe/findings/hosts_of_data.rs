@@ -1,7 +1,7 @@
 //! Services that one host can stop, and the files that a lost host brings back.
 
-use super::Finding;
 use super::FindingLevel::Warning;
+use super::{Finding, FindingObject};
 use crate::model::{Service, Timestamp};
 use crate::rules::members::MemberVolumes;
 use crate::state::State;
@@ -24,7 +24,7 @@ pub(super) fn single_host(state: &State, service: &Service) -> Option<Finding> {
         VOLUMES,
         format!("all {replicas} replicas of service {name} depend on {}, which has volume {}", volume.hostname, volume.name),
         "to survive the loss of that host, keep the files on NFS or in a bucket: see docs/guides/uploads.md",
-    ))
+    ).named("single-host"))
 }
 
 /// The copies that were in use after the backup from which their volume was restored.
@@ -43,6 +43,7 @@ pub(super) fn returned_copies(state: &State, now: Timestamp) -> impl Iterator<It
             format!("add the missing files with `swarmlet volume restore {name} --add-missing-from {host}`; then {delete}")
         };
         let text = format!("{host} has returned with a copy of volume {name} that is newer than the restored backup");
-        Some(Warning.of(VOLUMES, text, &remedy).posted("volume-returned", name, Some(now)))
+        let found = Warning.of(VOLUMES, text, &remedy).about(FindingObject::Volume(name.clone()));
+        Some(found.posted("volume-returned", name, Some(now)))
     })
 }

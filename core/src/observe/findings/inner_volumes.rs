@@ -10,6 +10,6 @@ pub(super) fn find(state: &State, service: &Service) -> impl Iterator<Item = Fin
     risks.map(|(text, remedy)| {
         let text =
             format!("{text}; updates of the service are rejected, and a crash or a removal may lose that data");
-        FindingLevel::Warning.of("volumes", text, &remedy)
+        FindingLevel::Warning.of("volumes", text, &remedy).named("anonymous-volume")
     })
 }

@@ -1,5 +1,5 @@
-//! The one list of what is wrong with a cluster. `doctor` prints it, and [`notifications`](crate::notifications) post
-//! its changes.
+//! The one list of what is wrong with a cluster. `doctor` prints it, [`notifications`](crate::notifications) post
+//! its changes, and [`metrics`](crate::metrics) count it.
 //!
 //! # Invariants
 //!
@@ -8,6 +8,8 @@
 //! - A finding stays in the list until it is known to be over. Meanwhile its level may be [`FindingLevel::Unclear`]: a
 //!   lost node is unknown, or a service that was down is starting.
 //! - What also happens in a healthy cluster, such as the stop for a backup, is posted only if it lasts.
+//! - Each warning and each problem has a kind. docs/reference lists them in events.md or, without a notification, in
+//!   metrics.md.
 
 mod aws;
 mod data;
@@ -17,22 +19,24 @@ mod nodes;
 mod ports;
 mod primary;
 mod requests;
+mod restarts;
 mod services;
 #[cfg(test)]
 mod tests;
 mod wal;
 
 use crate::certificates;
-use crate::model::{NodeId, Notifier, Timestamp};
+use crate::model::{NodeId, Notifier, Service, Timestamp};
 use crate::state::State;
 pub use nodes::{of_full_disks, of_problem};
 
-/// The kinds that other modules name. Receivers of notifications compare all kinds, so none may change.
+/// The kinds that other modules name. Receivers of notifications and alert rules compare all kinds, so none may change.
 pub(super) const BACKUP: &str = "backup-failed";
 pub(super) const JOB: &str = "job-failed";
 pub(super) const NODE: &str = "node-lost";
 pub(super) const DISK: &str = "disk-full";
 pub(super) const NODE_PROBLEM: &str = "node-problem";
+const CRASH_LOOP: &str = "crash-loop";
 const DOWN: &str = "service-down";
 const FAILING: &str = "service-failing";
 const NO_PRIMARY: &str = "no-primary";
@@ -60,14 +64,31 @@ pub struct Finding {
     pub remedy: String,
     /// The node that has it among its problems.
     pub node: Option<NodeId>,
-    /// The kind of its notification: `crash-loop`. Empty if it never has one.
+    /// What it is about; `None` for the cluster as a whole. It is not sent to clients.
+    pub object: Option<FindingObject>,
+    /// A name for programs: `crash-loop`. It may be empty if the check has passed.
     pub kind: String,
-    /// With the kind, it identifies the finding over time.
+    /// With the kind, it identifies the notification over time. It may contain a path.
     pub subject: String,
     /// Tells one failure of the object from the next, even if the finding does not end in between.
     pub occurrence: String,
     /// When it becomes worth a notification; `None` if it does not in its present form.
     pub posted_from: Option<Timestamp>,
+}
+
+/// The object of a finding, by its name.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum FindingObject {
+    /// A node, by its host name.
+    Node(String),
+    /// A service, or one of its tasks or ports.
+    Service(String),
+    /// A volume, or its backups.
+    Volume(String),
+    /// A stored image.
+    Image(String),
+    /// The certificate for a DNS name.
+    Certificate(String),
 }
 
 /// How bad a finding is.
@@ -89,29 +110,47 @@ pub fn all(state: &State, now: Timestamp) -> Vec<Finding> {
     let state = &*crate::selftest::hide(state);
     let mut found = nodes::find(state);
     for service in state.services().filter(|it| it.spec.one_off.is_none()) {
-        found.extend(ports::closed(state, service, now));
-        found.extend(services::find(state, service, now));
-        found.extend(primary::find(state, service, now));
-        found.extend(requests::find(service));
-        found.extend(requests::avoided(state, service));
-        found.extend(ports::private(state, service));
-        found.extend(ports::bypassing(state, service));
-        found.extend(inner_volumes::find(state, service));
-        found.extend(data::unchecked_dumps(service));
-        found.extend(hosts_of_data::single_host(state, service));
+        let object = FindingObject::Service(service.spec.name.clone());
+        found.extend(object.owning(of_service(state, service, now)));
     }
     found.extend(ports::public_metrics(state));
     found.extend(data::find(state, now));
     found.extend(wal::find(state, now));
     found.extend(hosts_of_data::returned_copies(state, now));
     let shared = crate::losses::stacks::shared_databases(state).into_iter();
-    found.extend(shared.map(|(text, remedy)| FindingLevel::Warning.of("volumes", text, remedy)));
+    found.extend(shared.map(|(service, text, remedy)| {
+        let finding = FindingLevel::Warning.of("volumes", text, remedy);
+        finding
+            .named("database-shared")
+            .about(FindingObject::Service(service.to_owned()))
+    }));
     found.extend(aws::find(state, now));
     let names = certificates::wanted(state).into_iter();
     found.extend(names.filter_map(|name| certificate(state, name, now)));
     if let Some(notifier) = state.notifier() {
         found.extend(delivery(notifier).into_iter().chain(ping(notifier)));
     }
+    debug_assert!(
+        found
+            .iter()
+            .all(|finding| finding.level == FindingLevel::Ok || !finding.kind.is_empty()),
+        "a finding has no kind: {found:?}"
+    );
+    found
+}
+
+fn of_service(state: &State, service: &Service, now: Timestamp) -> Vec<Finding> {
+    let mut found = ports::closed(state, service, now);
+    found.extend(services::find(state, service, now));
+    found.extend(restarts::find(state, service, now));
+    found.extend(primary::find(state, service, now));
+    found.extend(requests::find(service));
+    found.extend(requests::avoided(state, service));
+    found.extend(ports::private(state, service));
+    found.extend(ports::bypassing(state, service));
+    found.extend(inner_volumes::find(state, service));
+    found.extend(data::unchecked_dumps(service));
+    found.extend(hosts_of_data::single_host(state, service));
     found
 }
 
@@ -119,6 +158,32 @@ pub fn all(state: &State, now: Timestamp) -> Vec<Finding> {
 #[must_use]
 pub fn is_outage_kind(kind: &str) -> bool {
     [DOWN, FAILING, NO_PRIMARY, RESTORE_INCOMPLETE].contains(&kind)
+}
+
+/// Whether a notification of this kind goes before all others. A service whose tasks all crash is posted only as a crash
+/// loop.
+#[must_use]
+pub fn is_urgent_kind(kind: &str) -> bool {
+    is_outage_kind(kind) || [NODE, CRASH_LOOP].contains(&kind)
+}
+
+impl FindingObject {
+    /// The name that users give to commands.
+    #[must_use]
+    pub fn name(&self) -> &str {
+        let (Self::Node(name)
+        | Self::Service(name)
+        | Self::Volume(name)
+        | Self::Image(name)
+        | Self::Certificate(name)) = self;
+        name
+    }
+
+    fn owning(self, found: impl IntoIterator<Item = Finding>) -> impl Iterator<Item = Finding> {
+        found
+            .into_iter()
+            .map(move |finding| finding.about(self.clone()))
+    }
 }
 
 impl FindingLevel {
@@ -131,6 +196,7 @@ impl FindingLevel {
             text: text.into(),
             remedy: remedy.to_owned(),
             node: None,
+            object: None,
             kind: String::new(),
             subject: String::new(),
             occurrence: "lasting".to_owned(),
@@ -151,6 +217,18 @@ impl Finding {
             kind: kind.to_owned(),
             subject: subject.to_owned(),
             posted_from,
+            ..self
+        }
+    }
+
+    /// Sets a kind that has no notification. The kind of a notification would keep its incident open.
+    pub(super) fn named(self, kind: &str) -> Self {
+        self.posted(kind, "", None)
+    }
+
+    pub(super) fn about(self, object: FindingObject) -> Self {
+        Self {
+            object: Some(object),
             ..self
         }
     }
@@ -191,6 +269,7 @@ fn certificate(state: &State, name: &str, now: Timestamp) -> Option<Finding> {
         text,
         "fix the cause; the leader retries automatically",
     );
+    let found = found.about(FindingObject::Certificate(name.to_owned()));
     Some(found.posted(CERTIFICATE, name, Some(now)))
 }
 
@@ -202,13 +281,13 @@ fn delivery(notifier: &Notifier) -> Option<Finding> {
             "notify",
             format!("{} could not be delivered", counted(lost, "notification")),
             "read `swarmlet events`; the next delivered notification clears this warning",
-        ),
+        ).named("notify-lost"),
         (false, _) => FindingLevel::Problem.of(
             "notify",
             format!("notifications are not delivered ({waiting} waiting, {lost} dropped): {error}"),
             "repair the server that receives the notifications, or set another URL, then run `swarmlet cluster \
              update --notify-test`",
-        ),
+        ).named("notify-failed"),
     })
 }
 
@@ -220,7 +299,7 @@ fn ping(notifier: &Notifier) -> Option<Finding> {
             format!("the last monitoring ping was not delivered: {error}"),
             "repair the server that receives the pings, or set another URL with `swarmlet cluster update \
              --notify-ping URL`",
-        ),
+        ).named("ping-failed"),
     })
 }
 

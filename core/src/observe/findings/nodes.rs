@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::FindingLevel::{Problem, Warning};
-use super::{CERTIFICATE, DISK, Finding, NODE, NODE_PROBLEM, WHOLE_CLUSTER};
+use super::{CERTIFICATE, DISK, Finding, FindingObject, NODE, NODE_PROBLEM, WHOLE_CLUSTER};
 use crate::diagnosis;
 use crate::disk_space::FullDisks;
 use crate::model::released_texts::HAS_LEFT;
@@ -29,10 +29,11 @@ pub(super) fn find(state: &State) -> Vec<Finding> {
     nodes.sort_by_key(|node| node.status.since);
     let mut found = Vec::new();
     for node in nodes {
-        found.extend(absent(node).into_iter().chain(network(node)));
-        found.extend(unfinished_reboot(node));
-        found.extend(second_writers(state, node));
-        found.extend(unfenced_writers(state, node));
+        let mut own = Vec::from_iter(absent(node).into_iter().chain(network(node)));
+        own.extend(unfinished_reboot(node));
+        own.extend(second_writers(state, node));
+        own.extend(unfenced_writers(state, node));
+        found.extend(FindingObject::Node(node.description.hostname.clone()).owning(own));
         let problems = node.problems.iter();
         found.extend(problems.map(|it| of_problem(&diagnosis::place(node), it)));
     }
@@ -45,6 +46,7 @@ pub fn of_problem(at: &Place, problem: &model::Problem) -> Finding {
     let (host, kind) = (&at.hostname, &problem.kind);
     let mut found = Problem.of(kind.name(), kind.what(at), &kind.remedy(at));
     found.node = Some(at.node.clone());
+    found.object = Some(FindingObject::Node(host.clone()));
     let (at_once, later) = (Some(problem.since), Some(problem.since.after(GRACE)));
     match kind {
         ProblemKind::Disk { path, .. } => found.posted(DISK, &format!("{host} {path}"), at_once),
@@ -66,11 +68,11 @@ pub fn of_problem(at: &Place, problem: &model::Problem) -> Finding {
             found.posted(NODE_PROBLEM, &format!("{host} {}", it.duty), later)
         }
         // The first two explain the loss of a node, which is posted. The third only costs speed.
-        ProblemKind::Silent
-        | ProblemKind::CutOff { .. }
-        | ProblemKind::Closed {
+        ProblemKind::Silent => found.named("node-silent"),
+        ProblemKind::CutOff { .. } => found.named("node-cut-off"),
+        ProblemKind::Closed {
             instead: Some(_), ..
-        } => found,
+        } => found.named("task-ports-closed"),
         _ => found.posted(NODE_PROBLEM, &format!("{host} {}", kind.name()), later),
     }
 }
@@ -89,11 +91,15 @@ fn unfinished_reboot(node: &Node) -> Option<Finding> {
         "the reboot of {} is not complete",
         node.description.hostname
     );
-    Some(Warning.of(
-        "reboot",
-        text,
-        "if `swarmlet reboot` has stopped, run the same command again",
-    ))
+    Some(
+        Warning
+            .of(
+                "reboot",
+                text,
+                "if `swarmlet reboot` has stopped, run the same command again",
+            )
+            .named("reboot-incomplete"),
+    )
 }
 
 /// A node that was drained, has left or has announced its end is not posted.
@@ -173,7 +179,7 @@ fn network(node: &Node) -> Option<Finding> {
                     "the containers on {at} cannot reach all other containers by name: {problem}"
                 ),
                 "solve the problem, then restart the daemon (systemctl restart swarmlet)",
-            )
+            ).named("network-incomplete")
         },
     )
 }

@@ -10,6 +10,8 @@ use crate::private_ports::{self, exposed, open_task_ports};
 use crate::rules::private_ports::{RelayObstacle, inherits_guard, relay_obstacle};
 use crate::state::State;
 
+const EXPOSED: &str = "port-exposed";
+
 /// A range of closed ports has one cause.
 const MAX_PORTS: usize = 3;
 
@@ -43,7 +45,7 @@ pub(super) fn closed(state: &State, service: &Service, now: Timestamp) -> Vec<Fi
         let level = if is_broken { Problem } else { Warning };
         Finding {
             is_outage,
-            ..level.of("ports", found, &remedy)
+            ..level.of("ports", found, &remedy).named("port-closed")
         }
     };
     causes.into_iter().map(finding).collect()
@@ -97,14 +99,14 @@ pub(super) fn private(state: &State, service: &Service) -> Vec<Finding> {
             RuntimeKind::Docker => format!("upgrade all nodes, then {replace}"),
             _ => "close the task ports to other clients with a firewall".to_owned(),
         };
-        findings.push(Warning.of("private", found, &remedy));
+        findings.push(Warning.of("private", found, &remedy).named(EXPOSED));
     }
     let inherited = crate::removal::remaining_guard(state, service);
     for warning in crate::guards::bypasses(&service.spec).chain(inherited) {
         findings.extend(
             warning
                 .rsplit_once(": ")
-                .map(|(found, remedy)| Warning.of("private", found.to_owned(), remedy)),
+                .map(|(found, remedy)| Warning.of("private", found, remedy).named(EXPOSED)),
         );
     }
     findings.extend(without_relay(state, service));
@@ -129,7 +131,7 @@ fn without_relay(state: &State, service: &Service) -> Option<Finding> {
         );
         let remedy = "these ports need the container network, which is not running on the listed hosts; the health \
             page of a host fails while a public port needs it: to find the cause, on those hosts run `swarmlet doctor`";
-        Warning.of("private", found, remedy)
+        Warning.of("private", found, remedy).named("relay-missing")
     })
 }
 
@@ -168,7 +170,7 @@ pub(super) fn bypassing(state: &State, service: &Service) -> Vec<Finding> {
             "clients can bypass {bypassed} of service {name} at {}",
             addresses.join(", ")
         );
-        Warning.of("private", found, &remedy)
+        Warning.of("private", found, &remedy).named(EXPOSED)
     };
     by_remedy.into_iter().map(finding).collect()
 }
@@ -208,7 +210,7 @@ pub(super) fn public_metrics(state: &State) -> Option<Finding> {
     (!hosts.is_empty()).then(|| {
         let found = format!("any client can read the metrics at the public address of {}", hosts.join(", "));
         let remedy = "run `swarmlet cluster update --metrics-allow none`, or name the networks of your monitoring instead of none";
-        Warning.of("metrics", found, remedy)
+        Warning.of("metrics", found, remedy).named("metrics-public")
     })
 }
 

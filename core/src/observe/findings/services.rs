@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::FindingLevel::{Unclear, Warning};
-use super::{DOWN, Finding, JOB};
+use super::{CRASH_LOOP, DOWN, Finding, JOB};
 use crate::condition::{self, ServiceCondition, Word};
 use crate::model::{OperationKind, Service, Task, Timestamp};
 use crate::rules::was_stable;
@@ -11,7 +11,6 @@ use crate::rules::work::barrier;
 use crate::state::State;
 
 const CHECK: &str = "services";
-const CRASH_LOOP: &str = "crash-loop";
 const DEGRADED: &str = "service-degraded";
 
 /// How long a service may be without a task while nothing is on the way to start one.
@@ -65,7 +64,9 @@ pub(super) fn find(state: &State, service: &Service, now: Timestamp) -> Vec<Find
             .max(service.updated_at)
             .max(service.primary.since.unwrap_or(since));
         one = one.posted(DOWN, name, Some(since.after(STUCK))).outage();
-    } else if is_stuck && !is_paused(word) && !matches!(word, Word::Failing | Word::NoPrimary) {
+    } else if is_paused(word) {
+        one = one.named("update-paused");
+    } else if is_stuck && !matches!(word, Word::Failing | Word::NoPrimary) {
         one = one.posted(DEGRADED, name, Some(since.after(PARTLY)));
     }
     let is_shown_at_once = match word {

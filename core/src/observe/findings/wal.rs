@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use super::Finding;
 use super::FindingLevel::{self, Warning};
+use super::{Finding, FindingObject};
 use crate::model::{Timestamp, WalProblem, WalStatus};
 use crate::state::State;
 use crate::wal::{self, NOTE_EVERY};
@@ -26,18 +26,19 @@ pub(super) fn find(state: &State, now: Timestamp) -> Vec<Finding> {
         .flat_map(|schedule| &schedule.wal)
     {
         let (name, subject) = (&status.volume, &format!("volume {}", status.volume));
+        let object = || FindingObject::Volume(name.clone());
         found.extend(status.shortfall.as_ref().filter(is_recent).map(|shortfall| {
             let remedy = format!(
                 "if you can repair the cause, get the missing rows with `swarmlet volume export {name} --at TIME >FILE`; this \
                  warning ends after a day"
             );
-            let finding = Warning.of(BACKUPS, &shortfall.reason, &remedy);
+            let finding = Warning.of(BACKUPS, &shortfall.reason, &remedy).about(object());
             finding.posted("restore-outdated", subject, Some(now)).numbered(shortfall.at)
         }));
         if !archived.contains(name) {
             continue;
         }
-        found.push(progress(status, now));
+        found.push(progress(status, now).about(object()));
         found.extend(status.base_failure.as_ref().map(|failure| {
             let text = format!(
                 "the continuous backup of volume {name} cannot make a base: {}",
@@ -48,7 +49,7 @@ pub(super) fn find(state: &State, now: Timestamp) -> Vec<Finding> {
                 text,
                 "fix the cause; the leader retries automatically",
             );
-            finding.posted(
+            finding.about(object()).posted(
                 "wal-base-failed",
                 subject,
                 Some(failure.at.after(LAG_AFTER)),
@@ -70,6 +71,7 @@ pub(super) fn find(state: &State, now: Timestamp) -> Vec<Finding> {
             };
             Warning
                 .of(BACKUPS, text, &remedy)
+                .about(object())
                 .posted("wal-gap", subject, Some(now))
                 .numbered(gap.at)
         }));
@@ -82,14 +84,19 @@ fn without_destination(state: &State) -> Option<Finding> {
     let mut services =
         crate::backup_schedule::scheduling(state).filter(|_| state.backup_schedule().is_none());
     let service = services.find(|service| service.spec.continuous_sources().next().is_some())?;
-    Some(Warning.of(
-        BACKUPS,
-        format!(
-            "the WAL of service {} is not archived, because backups have no destination",
-            service.spec.name
-        ),
-        "run `swarmlet cluster update --backup-to s3://BUCKET/PREFIX`",
-    ))
+    Some(
+        Warning
+            .of(
+                BACKUPS,
+                format!(
+                    "the WAL of service {} is not archived, because backups have no destination",
+                    service.spec.name
+                ),
+                "run `swarmlet cluster update --backup-to s3://BUCKET/PREFIX`",
+            )
+            .named("wal-no-destination")
+            .about(FindingObject::Service(service.spec.name.clone())),
+    )
 }
 
 fn progress(status: &WalStatus, now: Timestamp) -> Finding {
