@@ -7,7 +7,7 @@ use bytes::Bytes;
 use hyper::header::{CONTENT_TYPE, USER_AGENT};
 use hyper::{Method, Request, Response, Uri};
 use serde_json::{Value, json};
-use swarmlet_core::findings::is_outage_kind;
+use swarmlet_core::findings::{is_outage_kind, is_urgent_kind};
 use swarmlet_core::model::{Content, Incident, cut, printable};
 use swarmlet_core::notifications::{MAX_LISTED, Message};
 use swarmlet_http_client::HttpClient;
@@ -56,7 +56,12 @@ pub(super) fn parse(flag: &str, url: &[u8]) -> Result<Uri, String> {
 /// The body of a message about incidents.
 pub(super) fn body(cluster: &str, message: &Message) -> Value {
     let (mut failed, resolved) = (message.incidents.clone(), &message.resolved);
-    failed.sort_by_key(|incident| !is_outage_kind(&incident.kind));
+    failed.sort_by_key(|incident| {
+        (
+            !is_outage_kind(&incident.kind),
+            !is_urgent_kind(&incident.kind),
+        )
+    });
     let line = |incident: &Incident| match incident.untold {
         0 | 1 => incident.text.clone(),
         count => format!("{} ({count} times, last at {})", incident.text, incident.at),

@@ -19,6 +19,8 @@
 //!   about an object that comes and goes. A new failure waits at most for that pause, and not at all once the end was told.
 //! - After a burst of [`BURST`] messages, there is at most one per [`PACE`]. It has all incidents that are due. A
 //!   message that has only ends counts a tenth.
+//! - An [urgent](findings::is_urgent_kind) failure never waits for that limit, or for room in the record that others
+//!   have taken. Beyond the limit, urgent failures have a second burst, and then one message per [`URGENT_PACE`].
 //! - The record is bounded. What it gives up is counted, and the next delivered message and `doctor` name the number.
 //!
 //! # Failures
@@ -47,6 +49,7 @@ use crate::disk_space::FullDisks;
 use crate::events::Event;
 use crate::findings::{
     self, BACKUP, DISK, Finding, FindingLevel, JOB, NODE, NODE_PROBLEM, WHOLE_CLUSTER,
+    is_urgent_kind,
 };
 use crate::model::{Content, Incident, Notifier, OperationKind, Service, Timestamp, cut};
 use crate::rules::{RECOVERY, is_in_force};
@@ -74,6 +77,8 @@ const QUIET: Duration = Duration::from_secs(3600);
 pub const BURST: u32 = 10;
 /// The distance between further messages.
 pub const PACE: Duration = Duration::from_secs(300);
+/// The distance between further messages with an urgent failure.
+pub const URGENT_PACE: Duration = Duration::from_secs(30);
 /// The first and the longest pause between attempts. The first is longer than an attempt may take.
 const RETRY: Backoff = Backoff::new(Duration::from_secs(10), Duration::from_secs(600));
 /// These attempts cover about an hour.
@@ -84,6 +89,8 @@ pub const MAX_LISTED: usize = 20;
 const MAX_TROUBLES: usize = 200;
 /// Reports are nowhere else, so they have more room.
 const MAX_INCIDENTS: usize = 250;
+/// Urgent failures have the most room. These are enough for a full message.
+const MAX_WITH_URGENT: usize = MAX_INCIDENTS + MAX_LISTED;
 /// Room for the error of an engine or of an authority.
 const MAX_TEXT_BYTES: usize = 500;
 
@@ -236,7 +243,12 @@ fn track(notifier: &mut Notifier, state: &State, mut found: Vec<Finding>, now: T
     found.retain(|it| it.posted_from.is_some_and(|from| from <= now));
     let latest = BTreeMap::from_iter(found.iter().map(|it| ((&it.kind, &it.subject), it)));
     for finding in latest.into_values() {
-        note(notifier, finding, MAX_TROUBLES, now);
+        let room = if is_urgent_kind(&finding.kind) {
+            MAX_WITH_URGENT
+        } else {
+            MAX_TROUBLES
+        };
+        note(notifier, finding, room, now);
     }
 }
 
@@ -300,9 +312,22 @@ fn note(notifier: &mut Notifier, found: &Finding, room: usize, now: Timestamp) -
 /// Whether something waits for a message, and may be posted now.
 #[must_use]
 pub fn is_due(notifier: &Notifier, now: Timestamp) -> bool {
+    let is_urgent = |incident: &Incident| {
+        incident.untold > 0 && incident.due_at <= now && is_urgent_kind(&incident.kind)
+    };
+    // Other messages never move the time beyond a whole burst, so the rest is left for urgent ones.
+    let urgent_limit = now.after(PACE * BURST + URGENT_PACE * (BURST - 1));
+    let mut incidents = notifier.incidents.iter();
     now >= notifier.retry_at
-        && notifier.paced_until <= now.after(PACE * (BURST - 1))
-        && notifier.incidents.iter().any(|it| has_news(it, now))
+        && if is_within_burst(notifier, now) {
+            incidents.any(|incident| has_news(incident, now))
+        } else {
+            notifier.paced_until <= urgent_limit && incidents.any(is_urgent)
+        }
+}
+
+fn is_within_burst(notifier: &Notifier, now: Timestamp) -> bool {
+    notifier.paced_until <= now.after(PACE * (BURST - 1))
 }
 
 fn has_news(incident: &Incident, at: Timestamp) -> bool {
@@ -369,8 +394,10 @@ pub fn end(notifier: &mut Notifier, sent: &Message, result: Result<(), String>, 
         // Good news must not use up the burst, and so delay the next failure.
         let cost = if sent.incidents.is_empty() {
             PACE / BURST
-        } else {
+        } else if is_within_burst(notifier, now) {
             PACE
+        } else {
+            URGENT_PACE
         };
         notifier.paced_until = notifier.paced_until.max(now).after(cost);
     }

@@ -344,6 +344,36 @@ fn many_failures_share_few_messages_and_none_is_missing() {
 }
 
 #[test]
+fn a_lost_node_waits_neither_for_the_limit_nor_for_room() {
+    let mut watched = Watched::new();
+    for number in 0..MAX_INCIDENTS {
+        watched.fail_move(&format!("volume v{number}"));
+        watched.run(if number < 10 { 10 } else { 0 });
+    }
+    watched.world.node_is(2, NodeState::Down);
+    watched.run(10);
+    assert_eq!(watched.seconds()[9..], [93, 103]);
+    assert_eq!(watched.told().last().unwrap(), "node-lost n2 x1");
+}
+
+#[test]
+fn messages_about_outages_are_bounded_and_none_is_missing() {
+    let mut watched = Watched::new();
+    for number in 4..124 {
+        let node = Box::new(node(number));
+        watched.world.ok(Command::AddNode { node });
+        watched.world.node_is(number, NodeState::Down);
+        watched.run(10);
+    }
+    watched.run(30);
+    let seconds = watched.seconds();
+    let pauses = Vec::from_iter(seconds.windows(2).map(|pair| pair[1] - pair[0]));
+    assert_eq!(pauses[..19], [10; 19]);
+    assert!(pauses[30..].iter().all(|pause| *pause == 30), "{pauses:?}");
+    assert_eq!(watched.told().len(), 120);
+}
+
+#[test]
 fn ends_do_not_delay_the_next_failure() {
     let mut it = Watched::new();
     for (number, well) in [(1, 15), (2, 15), (3, 15), (1, 25), (2, 25), (3, 25)] {
