@@ -114,9 +114,10 @@ mutants: ## Makes small changes to the code and lists those that no test notices
 kernel-program: ## Compiles the BPF objects after a change of their C sources; needs clang-14 and libbpf-dev.
 	network/compile-bpf
 
-generate: ## Generates the code of the messages, docs/reference/commands.md and the man pages again, after a change of a .proto file, a setting or a flag.
+generate: ## Generates the code of the messages, commands.md, metrics.md and the man pages again, after a change of a .proto file, a setting, a flag or a metric.
 	UPDATE_GOLDEN=1 $(CARGO) test --locked -p swarmlet-codegen
 	UPDATE_GOLDEN=1 $(TEST) --bin swarmlet -- args::reference:: args::man::
+	UPDATE_GOLDEN=1 $(TEST) --lib -- metrics::reference_tests::
 
 record-interfaces: ## Lists what the released PROGRAM=PATH offers, in cli/tests/releases/interfaces/RELEASE (RELEASE=NAME).
 	@test -x '$(PROGRAM)' -a -n '$(RELEASE)' || { echo "run make record-interfaces PROGRAM=PATH RELEASE=format-4"; exit 1; }

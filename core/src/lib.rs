@@ -59,7 +59,7 @@ pub use nodes::{
     liveness, local_start, node_removal, notices, reboot, recovery, rejoin, seats,
 };
 pub use observe::{
-    condition, events, exec, findings, logs, notifications, selftest, usage, viewer,
+    condition, events, exec, findings, logs, metrics, notifications, selftest, usage, viewer,
 };
 pub use rollout::{
     admission, defaults, deployment, difference, edit, placeholders, plan, release, safe_rollback,

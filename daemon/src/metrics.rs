@@ -1,96 +1,133 @@
 //! The node's metrics for Prometheus. The series of its balancer are the same as those of a
 //! stand-alone balancer.
+//!
+//! [`readings`] collects the values, and this file names and describes the series. `make generate` copies these
+//! descriptions to docs/reference/metrics.md.
+
+mod readings;
+#[cfg(test)]
+mod reference_tests;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use swarmlet_core::backup_schedule::last_backup;
+use swarmlet_core::metrics::{self, LeaderFacts, ServiceSeries};
 use swarmlet_core::model::{Resources, Task, Timestamp, Volume};
 use swarmlet_core::state::State;
 use swarmlet_core::wal;
 use swarmlet_lb::metrics::{Labels, Page, signed};
-use swarmlet_lb::status::Status;
-use swarmlet_manager::Manager;
 
-use crate::balancer::Condition;
+use self::readings::{ManagerReadings, Readings};
 use crate::view::Phase;
 
 /// Creates the page.
 pub(crate) async fn page(phase: &Phase) -> Page {
-    let mut metrics = Page::new();
-    let active = phase.active();
-    metrics.gauge(
-        "node_active",
-        "Whether the node belongs to a swarm",
-        active.is_some(),
-    );
-    if let Some(active) = active {
-        let manager = active.agent.connected().borrow().manager;
-        metrics.gauge(
-            "node_connected",
-            "Whether the agent has a session with a manager",
-            manager.is_some(),
-        );
-        metrics.gauge(
-            "node_manager",
-            "Whether the node is a manager",
-            active.manager.is_some(),
-        );
-        let up = *active.balancer.condition().borrow() != Condition::Down;
-        metrics.balancer_up(up);
-        let mut problems: BTreeMap<&str, u64> = BTreeMap::new();
-        for found in active.agent.problems().borrow().iter() {
-            *problems.entry(found.problem.kind.name()).or_default() += 1;
-        }
-        let problems = problems
-            .into_iter()
-            .map(|(kind, count)| (vec![("kind".to_owned(), kind.to_owned())], count));
-        metrics.gauges("problems", "Problems known to this node, by kind", problems);
-        if let Some(manager) = &active.manager {
-            cluster(&mut metrics, manager);
-            backups(&mut metrics, &manager.state(), manager.raft().now());
-        }
-        containers(&mut metrics, &active.agent.usage().await);
-        let mut generations = active.balancer.generations().await;
-        hide_private_ports(&mut generations);
-        metrics.balancers(&generations);
-        if let Some(kernel_path) = active.balancer.kernel_path() {
-            metrics.kernel_path(&kernel_path);
-        }
-    }
-    metrics
+    render(&Readings::take(phase).await)
 }
 
-/// The page has no authentication, and the task port behind a loopback address is open in containers of earlier versions.
-fn hide_private_ports(generations: &mut [Status]) {
-    let listeners = generations.iter_mut().flat_map(|it| &mut it.listeners);
-    let private = listeners.filter(|it| it.listen.ip.is_some_and(|ip| ip.is_loopback()));
-    for endpoint in private.flat_map(|it| &mut it.endpoints) {
-        endpoint.address.set_port(0);
+fn render(readings: &Readings) -> Page {
+    let (mut page, daemon) = (Page::new(), &readings.daemon);
+    let manager = readings
+        .node
+        .as_ref()
+        .and_then(|node| node.manager.as_ref());
+    let leader = manager.and_then(ManagerReadings::leader_facts);
+    page.gauges(
+        "findings",
+        "Findings of `doctor`: those of the cluster on the leader, and on each node those that only it knows",
+        metrics::findings(daemon, leader.as_ref()),
+    );
+    if let Some(leader) = &leader {
+        services(&mut page, leader);
     }
+    page.gauge(
+        "node_active",
+        "Whether the node belongs to a swarm",
+        readings.node.is_some(),
+    );
+    let Some(node) = &readings.node else {
+        return page;
+    };
+    page.gauge(
+        "node_connected",
+        "Whether the agent has a session with a manager",
+        node.has_session,
+    );
+    page.gauge(
+        "node_manager",
+        "Whether the node is a manager",
+        manager.is_some(),
+    );
+    let mut problems: BTreeMap<&str, u64> = BTreeMap::new();
+    for found in &daemon.problems {
+        *problems.entry(found.problem.kind.name()).or_default() += 1;
+    }
+    let problems = problems
+        .into_iter()
+        .map(|(kind, count)| (vec![("kind".to_owned(), kind.to_owned())], count));
+    page.gauges("problems", "Problems known to this node, by kind", problems);
+    if let Some(manager) = manager {
+        cluster(&mut page, manager);
+        backups(&mut page, &manager.state, manager.now);
+    }
+    containers(&mut page, &node.usage);
+    page.balancer_up(node.is_balancer_up);
+    page.balancers(&node.generations);
+    if let Some(kernel_path) = &node.kernel_path {
+        page.kernel_path(kernel_path);
+    }
+    page
+}
+
+/// The leader's series about services.
+fn services(page: &mut Page, leader: &LeaderFacts<'_>) {
+    let all = metrics::services(leader);
+    let of = |value: fn(&ServiceSeries) -> u64| {
+        all.iter()
+            .map(move |series| (series.labels.clone(), value(series)))
+    };
+    page.gauges(
+        "service_replicas_desired",
+        "Tasks that should run now; a job between its runs has none",
+        of(|series| series.desired),
+    );
+    page.gauges(
+        "service_replicas_running",
+        "Tasks that run, without those on unreachable nodes",
+        of(|series| series.running),
+    );
+    page.counters(
+        "service_restarts",
+        "Tasks that ended and that their restart policy replaces, and restarts in place",
+        of(|series| series.restarts),
+    );
+    page.counters(
+        "service_memory_kills",
+        "Kills for lack of memory, also of child processes; at most one per container and minute",
+        of(|series| series.memory_kills),
+    );
 }
 
 /// A manager's series about the cluster, which are the same on all managers.
-fn cluster(page: &mut Page, manager: &Manager) {
-    let leadership = *manager.raft().watch_leadership().borrow();
-    page.gauge("raft_term", "Current Raft term", signed(leadership.term));
+fn cluster(page: &mut Page, manager: &ManagerReadings) {
+    page.gauge("raft_term", "Current Raft term", signed(manager.term));
     page.gauge(
         "raft_leader",
         "Whether this manager is the leader",
-        leadership.is_self,
+        manager.is_leader,
     );
     page.gauge(
         "raft_has_leader",
         "Whether a leader is known",
-        leadership.leader.is_some(),
+        manager.has_leader,
     );
-    let voters = manager.raft().voters().len();
     page.gauge(
         "raft_voters",
         "Number of voting managers",
-        signed(voters as u64),
+        signed(manager.voters.len() as u64),
     );
-    let state = manager.state();
+    let state = &manager.state;
     page.gauge(
         "raft_applied_index",
         "Index of the last applied log entry",
@@ -107,7 +144,11 @@ fn cluster(page: &mut Page, manager: &Manager) {
             .map(|(value, count)| (labels(value), count))
             .collect()
     };
-    page.gauges("nodes", "Nodes by state", by("state", nodes));
+    page.gauges(
+        "nodes",
+        "Nodes by state; a state without nodes has no series",
+        by("state", nodes),
+    );
     let mut tasks: BTreeMap<(String, String), u64> = BTreeMap::new();
     for task in state.tasks() {
         let key = (task.service_name.clone(), task.status.state.to_string());
@@ -119,7 +160,11 @@ fn cluster(page: &mut Page, manager: &Manager) {
             count,
         )
     });
-    page.gauges("tasks", "Tasks by service and state", tasks);
+    page.gauges(
+        "tasks",
+        "Tasks by service and state, including the history; a state without tasks has no series",
+        tasks,
+    );
 }
 
 /// The series of the node's containers. A reservation or a limit that is not set has none.
@@ -221,9 +266,8 @@ mod tests {
 
     use super::*;
 
-    #[test]
-    fn only_a_volume_with_a_backup_has_an_age() {
-        let volume = |name: &str, last_backup| Volume {
+    pub(super) fn volume(name: &str, last_backup: Option<LastBackup>) -> Volume {
+        Volume {
             name: name.to_owned(),
             version: Version(1),
             created_at: Timestamp(0),
@@ -238,7 +282,11 @@ mod tests {
             filled_at: None,
             abandoned_copy: None,
             last_backup,
-        };
+        }
+    }
+
+    #[test]
+    fn only_a_volume_with_a_backup_has_an_age() {
         let backup = LastBackup {
             at: Timestamp(1000),
             bytes: 20,

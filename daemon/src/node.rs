@@ -227,6 +227,7 @@ impl Node {
         let identity = self.identities.identity();
         Phase::Active(Active {
             node: identity.node.clone(),
+            hostname: self.record.settings.node_name(),
             cluster: identity.cluster.clone(),
             // The certificate may already have another role, because it is saved first. The node's
             // actual parts determine the role.

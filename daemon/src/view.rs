@@ -36,6 +36,7 @@ pub(crate) enum Phase {
 #[derive(Clone)]
 pub(crate) struct Active {
     pub(crate) node: NodeId,
+    pub(crate) hostname: String,
     pub(crate) cluster: ClusterId,
     pub(crate) role: Role,
     pub(crate) address: SocketAddr,

@@ -12,7 +12,7 @@ use std::{fmt, sync::atomic::AtomicU64};
 use prometheus_client::{
     encoding::text::encode,
     metrics::{counter::Counter, family::Family, gauge::Gauge},
-    registry::Registry,
+    registry::{Metric, Registry},
 };
 
 /// `Content-Type` of an HTTP response with such a page.
@@ -25,6 +25,7 @@ pub type Labels = Vec<(String, String)>;
 #[derive(Debug)]
 pub struct Page {
     registry: Registry,
+    names: Vec<String>,
 }
 
 impl Default for Page {
@@ -39,7 +40,19 @@ impl Page {
     pub fn new() -> Self {
         Self {
             registry: Registry::with_prefix("swarmlet"),
+            names: Vec::new(),
         }
+    }
+
+    /// The names that were added, without their prefix. The text leaves out those without a value.
+    #[must_use]
+    pub fn names(&self) -> &[String] {
+        &self.names
+    }
+
+    fn register(&mut self, name: &str, help: &str, metric: impl Metric) {
+        self.names.push(name.to_owned());
+        self.registry.register(name, help, metric);
     }
 
     /// The page in text format.
@@ -56,7 +69,7 @@ impl Page {
     pub fn gauge(&mut self, name: &str, help: &str, value: impl Into<i64>) {
         let gauge: Gauge = Gauge::default();
         gauge.set(value.into());
-        self.registry.register(name, help, gauge);
+        self.register(name, help, gauge);
     }
 
     /// Adds a gauge with one value for each set of labels.
@@ -70,14 +83,14 @@ impl Page {
         for (labels, value) in values {
             family.get_or_create(&labels).set(signed(value));
         }
-        self.registry.register(name, help, family);
+        self.register(name, help, family);
     }
 
     /// Adds a value that only increases. `_total` is appended to its name.
     pub fn counter(&mut self, name: &str, help: &str, value: u64) {
         let counter: Counter = Counter::default();
         counter.inc_by(value);
-        self.registry.register(name, help, counter);
+        self.register(name, help, counter);
     }
 
     /// Adds a counter with one value for each set of labels.
@@ -91,7 +104,7 @@ impl Page {
         for (labels, value) in values {
             family.get_or_create(&labels).inc_by(value);
         }
-        self.registry.register(name, help, family);
+        self.register(name, help, family);
     }
 
     /// Adds a gauge with one fraction for each set of labels.
@@ -105,7 +118,7 @@ impl Page {
         for (labels, value) in values {
             family.get_or_create(&labels).set(value);
         }
-        self.registry.register(name, help, family);
+        self.register(name, help, family);
     }
 
     /// Adds durations that only increase.
@@ -119,7 +132,7 @@ impl Page {
         for (labels, value) in values {
             family.get_or_create(&labels).inc_by(value);
         }
-        self.registry.register(name, help, family);
+        self.register(name, help, family);
     }
 }
 

@@ -5,6 +5,7 @@ pub mod events;
 pub mod exec;
 pub mod findings;
 pub mod logs;
+pub mod metrics;
 pub mod notifications;
 pub mod selftest;
 pub mod usage;

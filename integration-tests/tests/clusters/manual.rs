@@ -165,6 +165,10 @@ const PAGES: &[(&str, Example)] = &[
         DoesNotRun("is generated: the fast tests compare it with the help, and parse its examples"),
     ),
     (
+        "docs/reference/metrics.md",
+        DoesNotRun("is generated: `monitoring` compares it with the pages of a cluster"),
+    ),
+    (
         "docs/reference/performance.md",
         DoesNotRun("its commands are benchmarks, which need an idle machine"),
     ),

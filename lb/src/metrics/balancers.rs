@@ -158,7 +158,7 @@ impl Page {
             .map(|l| (port_labels(l), &l.connect_times))
             .map(|(labels, times)| (labels, times.counts.clone(), times.sum_us))
             .collect();
-        self.registry.register(
+        self.register(
             "lb_connect_seconds",
             "Time to connect to an endpoint",
             Histograms(&ConnectTimes::BOUNDS_US, times),
@@ -179,7 +179,7 @@ impl Page {
             times.push((labels, requests.times.clone(), requests.sum_us));
         }
         self.counters("lb_requests", "HTTP requests by status class", counts);
-        self.registry.register(
+        self.register(
             "lb_request_seconds",
             "Time from an HTTP request to the head of its response",
             Histograms(&RequestCounts::BOUNDS_US, times),

@@ -63,7 +63,16 @@ impl Counts {
 
     /// Whether fewer tasks run than could.
     pub(super) fn is_short(self) -> bool {
-        self.running < self.wanted.min(self.total.saturating_sub(self.completed))
+        self.running < self.desired()
+    }
+
+    pub(crate) fn running(self) -> usize {
+        self.running
+    }
+
+    /// How many tasks should run now. Those that have completed need not.
+    pub(crate) fn desired(self) -> usize {
+        self.wanted.min(self.total.saturating_sub(self.completed))
     }
 
     /// Whether a service that is no job should run a task, and runs none.
