@@ -116,6 +116,7 @@ SOAK = "postgres_ha::soak::soak"
 WAITING = (
     "disks::nodes_remove_what_they_brought",
     "many_deployments::",
+    "monitoring::prometheus_alerts",
     "slow_link::",
     "selftest::the_leader_removes_the_test",
     "aws::roles::sdks_keep_their_credentials",

@@ -31,6 +31,7 @@ mod laptop;
 mod manual;
 mod many_deployments;
 mod mistakes;
+mod monitoring;
 mod moving_in;
 mod network;
 mod package;
