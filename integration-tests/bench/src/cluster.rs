@@ -4,6 +4,7 @@
 //! `cluster/method.md`.
 
 mod backups;
+mod deploy;
 mod engine;
 mod images;
 mod moves;
@@ -36,6 +37,9 @@ pub(crate) struct Instead {
     /// Instead, measure live backups of so many files of 20 kB, and of ten times as many, and write backups.md.
     #[arg(long, value_name = "FILES", num_args = 0..=1, default_missing_value = "100000", conflicts_with_all = ["moves", "images"])]
     backups: Option<usize>,
+    /// Instead, measure the phases of `stack deploy --build` for a changed line, and write deploy.md.
+    #[arg(long, conflicts_with_all = ["moves", "images", "backups"])]
+    deploy: bool,
 }
 
 impl Instead {
@@ -44,6 +48,7 @@ impl Instead {
             (Some(_), _) => moves::SUBJECT,
             (_, Some(_)) => images::SUBJECT,
             _ if self.backups.is_some() => backups::SUBJECT,
+            _ if self.deploy => deploy::SUBJECT,
             (None, None) => SUBJECT,
         }
     }
@@ -61,6 +66,10 @@ pub(crate) fn measure(session: &mut Session, instead: &Instead) -> Result<()> {
     if let Some(large) = instead.images {
         let hosts = start(session, 4)?;
         return images::measure(session, &hosts, large);
+    }
+    if instead.deploy {
+        let hosts = start(session, 4)?;
+        return deploy::measure(session, &hosts);
     }
     session.part(scaling::TABLE, |session| {
         let hosts = start(session, 3)?;

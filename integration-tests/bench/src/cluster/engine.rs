@@ -1,6 +1,7 @@
 //! The API of a host's engine. A `docker` process for each request would add load.
 
 use std::{
+    fmt,
     io::{BufRead as _, BufReader, Read as _, Write as _},
     net::Shutdown,
     os::unix::net::UnixStream,
@@ -17,6 +18,49 @@ use super::system::LIMIT;
 
 /// `{"type":["container"],"event":["start"]}`
 const STARTS: &str = "%7B%22type%22:%5B%22container%22%5D,%22event%22:%5B%22start%22%5D%7D";
+
+/// An event of an engine about an image or a container.
+pub(super) struct Event {
+    /// The time since the start of the measurement.
+    pub(super) after: Duration,
+    /// The type and the action, such as `container start`.
+    pub(super) action: String,
+    pub(super) host: String,
+    object: String,
+}
+
+impl fmt::Display for Event {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (seconds, host) = (self.after.as_secs_f64(), &self.host);
+        write!(
+            f,
+            "{seconds:6.2} {host} {} {:.24}",
+            self.action, self.object
+        )
+    }
+}
+
+/// The events from `begun` until now. An engine keeps its last 256.
+pub(super) fn events(host: &Host, begun: SystemTime) -> Result<Vec<Event>> {
+    let since = begun.duration_since(UNIX_EPOCH)?;
+    let until = SystemTime::now().duration_since(UNIX_EPOCH)?;
+    let line = format!("GET /events?since={}&until={}", time(since), time(until));
+    let mut events = Vec::new();
+    for line in request(host, &line, "")?.lines() {
+        let event: Value = serde_json::from_str(line)?;
+        let text = |path| event.pointer(path).and_then(Value::as_str).unwrap_or("");
+        let at = event["timeNano"].as_u64().context("an event has no time")?;
+        if matches!(text("/Type"), "container" | "image") {
+            events.push(Event {
+                after: Duration::from_nanos(at).saturating_sub(since),
+                action: format!("{} {}", text("/Type"), text("/Action")),
+                host: host.name().to_owned(),
+                object: text("/Actor/Attributes/name").to_owned(),
+            });
+        }
+    }
+    Ok(events)
+}
 
 /// Sends a request, such as `GET /info`, and returns the body of its answer.
 pub(super) fn request(host: &Host, line: &str, body: &str) -> Result<String> {
@@ -50,11 +94,7 @@ pub(super) fn time_starts(
 ) -> Result<Duration> {
     // An engine answers before it subscribes, so it must replay the events in between.
     let now = SystemTime::now().duration_since(UNIX_EPOCH)?;
-    let line = format!(
-        "GET /events?since={}.{:09}&filters={STARTS}",
-        now.as_secs(),
-        now.subsec_nanos()
-    );
+    let line = format!("GET /events?since={}&filters={STARTS}", time(now));
     let (sender, started) = mpsc::channel();
     let mut streams = Vec::new();
     for host in hosts {
@@ -78,6 +118,14 @@ pub(super) fn time_starts(
         stream.shutdown(Shutdown::Both)?;
     }
     Ok(last? - begun)
+}
+
+fn time(since_epoch: Duration) -> String {
+    format!(
+        "{}.{:09}",
+        since_epoch.as_secs(),
+        since_epoch.subsec_nanos()
+    )
 }
 
 fn count(host: &Host, line: &str) -> Result<usize> {
