@@ -52,6 +52,7 @@ impl Recent {
             let wanted = records.good.iter().chain(&records.failed).filter(|it| {
                 times.contains(&it.at_ns)
                     && (it.has_failed || !query.only_failed)
+                    && it.latency_us >= query.min_latency_us
                     && (query.service.is_empty() || it.service == query.service)
             });
             found.extend(wanted.map(|it| RecentRequest::clone(it)));
@@ -108,6 +109,23 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_tail_counts_only_slow_requests() {
+        let recent = Recent::default();
+        let buffers = recent.for_thread();
+        for latency_us in [1000, 999] {
+            let mut record = buffers.begin();
+            record.latency_us = latency_us;
+            buffers.end(record);
+        }
+        let found = recent.read(&RequestQuery {
+            min_latency_us: 1000,
+            tail: Some(1),
+            ..RequestQuery::default()
+        });
+        assert!(matches!(&found[..], [slow] if slow.latency_us == 1000));
+    }
 
     #[test]
     fn good_requests_do_not_push_out_a_failed_one() {

@@ -1,9 +1,11 @@
 //! `route ls` and `route logs`.
 
+use std::time::Duration;
+
 use clap::{Args, Subcommand};
 
 use super::{Format, ListFlags, ProjectFlags};
-use crate::values::{Tail, moment, tail};
+use crate::values::{Tail, duration, moment, tail};
 
 /// Commands on the routes of published ports.
 #[derive(Debug, Subcommand)]
@@ -25,6 +27,9 @@ pub(crate) struct RouteLogsArgs {
     /// Show only failed requests: 5xx, gRPC error or incomplete response
     #[arg(long)]
     pub(crate) failed: bool,
+    /// Show only requests whose response began after this time or later, such as 500ms
+    #[arg(long, value_name = "DURATION", value_parser = duration)]
+    pub(crate) min_latency: Option<Duration>,
     /// Stream new requests
     #[arg(short, long)]
     pub(crate) follow: bool,

@@ -6,6 +6,7 @@ use std::io::{self, Write};
 use anyhow::Result;
 use swarmlet_core::model::ServiceSpec;
 use swarmlet_core::redirects;
+use swarmlet_lb::status::RecentRequest;
 use swarmlet_proto::v1::{self, read_logs_response::Kind};
 
 use super::project::name::{self, Prefer};
@@ -54,11 +55,14 @@ async fn logs(mut args: RouteLogsArgs, client: &Client) -> Result<()> {
              route ls`"
         );
     }
+    let min_latency = args.min_latency.unwrap_or_default();
+    let min_latency_us = u64::try_from(min_latency.as_micros()).unwrap_or(u64::MAX);
     let request = v1::ReadLogsRequest {
         kind: v1::LogTarget::Requests.into(),
         requests: Some(v1::RequestFilter {
             service,
             only_failed: args.failed,
+            min_latency_us,
         }),
         query: Some(v1::LogQuery {
             follow: args.follow,
@@ -78,8 +82,12 @@ async fn logs(mut args: RouteLogsArgs, client: &Client) -> Result<()> {
             }
             Some(Kind::Lines(found)) => {
                 for one in found.lines {
+                    let request: RecentRequest = serde_json::from_slice(&one.data)?;
+                    if request.latency_us < min_latency_us {
+                        continue;
+                    }
                     let row = RequestRow::new(
-                        serde_json::from_slice(&one.data)?,
+                        request,
                         hosts.get(&one.task_id).cloned().unwrap_or_default(),
                     );
                     lines.push(line(&match args.format {

@@ -41,6 +41,7 @@ use tokio::net::TcpListener;
 
 use self::feed::{Feed, in_time};
 use self::parts::View;
+use self::requests::Selection;
 use crate::args::UiArgs;
 use crate::commands::backup_schedule;
 use crate::output::print;
@@ -163,12 +164,15 @@ impl Site {
             now: swarmlet_proto::clock::now(),
         };
         let history = |subject| data.history(subject, view.range.1);
-        let failed = |service, count| in_time(requests::read(&data.client, service, count));
+        let read = |selection, service, count| {
+            in_time(requests::read(&data.client, selection, service, count))
+        };
         let (services, nodes) = (&data.lists.services, &data.lists.nodes);
         let (title, content) = match path {
             [] => ("Overview", overview::page(&view, &history(None).await)),
             ["requests"] => {
-                let list = requests::list(&view, &failed("", REQUESTS).await);
+                let failed = read(Selection::Failed, "", REQUESTS).await;
+                let list = requests::list(&view, Selection::Failed, &failed);
                 ("Failed requests", html! { h1 { "Failed requests" } (list) })
             }
             ["volumes"] => {
@@ -184,13 +188,19 @@ impl Site {
                     .ports
                     .iter()
                     .any(|port| port.options.reads_http());
-                let (history, failed) = tokio::join!(
+                let own = |selection| {
+                    OptionFuture::from(
+                        has_requests.then(|| read(selection, name, REQUESTS_OF_SERVICE)),
+                    )
+                };
+                let (history, failed, slow) = tokio::join!(
                     history(Some(Subject::ServiceName((*name).to_owned()))),
-                    OptionFuture::from(has_requests.then(|| failed(name, REQUESTS_OF_SERVICE))),
+                    own(Selection::Failed),
+                    own(Selection::Slow),
                 );
                 (
                     *name,
-                    service::page(&view, service, &history, failed.as_ref()),
+                    service::page(&view, service, &history, failed.as_ref(), slow.as_ref()),
                 )
             }
             ["stacks", name]

@@ -6,7 +6,7 @@ use swarmlet_proto::v1::{Event, ReadHistoryResponse};
 
 use super::chart;
 use super::parts::{View, image, state, steps, table};
-use super::requests::{self, FailedRequests};
+use super::requests::{self, Requests, Selection};
 use super::stacks::{addresses, stack_of};
 use crate::output::without_digest;
 use crate::top::services;
@@ -23,7 +23,8 @@ pub(super) fn page(
     view: &View<'_>,
     service: &Service,
     history: &ReadHistoryResponse,
-    failed: Option<&anyhow::Result<FailedRequests>>,
+    failed: Option<&anyhow::Result<Requests>>,
+    slow: Option<&anyhow::Result<Requests>>,
 ) -> Markup {
     let (line, spec) = (
         services::line(service, &view.data.lists, view.now),
@@ -51,7 +52,8 @@ pub(super) fn page(
         }
         (chart::section(view, history, "all tasks"))
         section #tasks { h2 { "Tasks" } (view.tasks(|it| it.service == service.id)) }
-        section #requests hidden[failed.is_none()] { @if let Some(failed) = failed { h2 { "Failed requests" } (requests::list(view, failed)) } }
+        section #requests hidden[failed.is_none()] { @if let Some(failed) = failed { h2 { "Failed requests" } (requests::list(view, Selection::Failed, failed)) } }
+        section #slow hidden[slow.is_none()] { @if let Some(slow) = slow { h2 { "Slow requests" } (requests::list(view, Selection::Slow, slow)) } }
         // The script fills this section, and leaves it alone when it refreshes the others.
         section #logs {
             div.heading {

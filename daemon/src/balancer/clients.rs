@@ -86,6 +86,7 @@ pub(super) async fn requests(
         tail: query.tail,
         service: filter.service,
         only_failed: filter.only_failed,
+        min_latency_us: filter.min_latency_us,
     };
     let found = Client::connect(control).await?.requests(query).await?;
     let lines = found.iter().map(|request| LogLine {

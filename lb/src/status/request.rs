@@ -44,6 +44,8 @@ pub struct RequestQuery {
     pub service: String,
     /// See [`RecentRequest::has_failed`].
     pub only_failed: bool,
+    /// Leaves out requests with a lower [`RecentRequest::latency_us`].
+    pub min_latency_us: u64,
     /// The number of latest requests; `None` for all.
     pub tail: Option<u64>,
 }

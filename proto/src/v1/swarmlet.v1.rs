@@ -1226,6 +1226,9 @@ pub struct RequestFilter {
     pub service: ::prost::alloc::string::String,
     #[prost(bool, tag = "2")]
     pub only_failed: bool,
+    /// Nodes before version 0.6 ignore it, so clients filter as well.
+    #[prost(uint64, tag = "960")]
+    pub min_latency_us: u64,
 }
 /// See `core::logs::kept::Selection`.
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -115,6 +115,7 @@ def failing_canary(page):
     expect(page.locator(".lines div:visible").first).to_contain_text("GET /checkout 500")
     failed = page.locator("#requests tr", has_text="GET shop.test/checkout").first
     expect(failed).to_contain_text(re.compile(r"the task responded with 500.*shop_web\.\d"))
+    expect(page.locator("#slow")).to_contain_text("Slow requests")
     expect(page.locator("#verdict").get_by_role("link", name="http://shop.test")).to_be_visible()
     expect(page.locator("figure .axis").first).to_contain_text(re.compile(r"\d\d:\d\d.*\d\d:\d\d"))
     shoot(page, "rolled-back")
