@@ -14,8 +14,9 @@ use std::time::Duration;
 use anyhow::{Result, anyhow, bail};
 use swarmlet_core::deployment::first_failure;
 use swarmlet_core::model::{
-    Deployment, DeploymentId, DeploymentState, Failure, ServiceId, Timestamp,
+    Deployment, DeploymentId, DeploymentState, Failure, ServiceId, Task, Timestamp,
 };
+use swarmlet_core::stop_signal::{self, StopWatch};
 use swarmlet_core::verdict::{self, Aim, Goal, Report, Verdict};
 use tokio::time::{Instant, sleep};
 
@@ -159,6 +160,7 @@ pub(crate) async fn follow(
         return Ok(None);
     };
     let failure = first_failure(&answer.reports);
+    print_notes(&answer.reports, flags);
     explain(client, &answer.reports, failure).await;
     match failure {
         Some(failure) => Err(Failed::of(failure, &answer.reports).into()),
@@ -209,6 +211,14 @@ pub(crate) async fn follow_deployment(
         .deployment
         .as_ref()
         .and_then(|one| one.failure.as_ref());
+    // The rollback stops tasks of the same services, and would repeat the notes.
+    if !answer
+        .deployment
+        .iter()
+        .any(|one| one.rolls_back && failure.is_some())
+    {
+        print_notes(&reports, flags);
+    }
     explain(client, &reports, failure).await;
     while answer.next.is_none() && answer.deployment.as_ref().is_some_and(|one| one.rolls_back) {
         sleep(PAUSE).await;
@@ -225,6 +235,31 @@ pub(crate) async fn follow_deployment(
 
 fn no_deployment() -> anyhow::Error {
     anyhow!(crate::client::missing("the deployment"))
+}
+
+fn print_notes(reports: &[Report], flags: &WaitFlags) {
+    if !flags.quiet {
+        for note in reports.iter().flat_map(|report| &report.notes) {
+            eprintln!("note: {note}");
+        }
+    }
+}
+
+/// Prints a note for each removed service whose task is about to be killed. Call it after each look at the stopping tasks.
+pub(crate) async fn note_kills(watch: &mut StopWatch, tasks: &[Task], client: &Client) {
+    let overdue = watch.overdue(tasks, swarmlet_proto::clock::now());
+    if overdue.is_empty() {
+        return;
+    }
+    // A note is no reason to fail the command.
+    for (node, _) in client.nodes().await.unwrap_or_default() {
+        let own = overdue
+            .iter()
+            .filter(|task| task.node.as_ref() == Some(&node.id));
+        for note in own.filter_map(|task| stop_signal::overdue_note(task, &node)) {
+            eprintln!("note: {note}");
+        }
+    }
 }
 
 /// Prints the warnings, and the last lines of failed tasks. `main` becomes the error.

@@ -69,7 +69,7 @@ pub use round::next_deadline;
 use tasks::removal_order;
 pub use tasks::{
     assignment, autoscale, aws_roles, check, drain, one_off, orchestrator, rebalance, removal,
-    reprieve, rerun, restart_policy, scheduler, triggers,
+    reprieve, rerun, restart_policy, scheduler, stop_signal, triggers,
 };
 use traffic::handover;
 pub use traffic::{

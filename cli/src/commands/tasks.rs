@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use anyhow::Result;
 use swarmlet_core::model::{Node, NodeId, Service, Task, TaskState};
+use swarmlet_core::stop_signal;
 
 use super::{now, passes};
 use crate::args::{Filter, TaskListFlags};
@@ -21,6 +22,10 @@ pub(super) fn print_tasks(
     } else {
         IdLength::Short
     };
+    let node_of = |task: &Task| nodes.get(task.node.as_ref()?);
+    let notes = services.iter();
+    let notes =
+        Vec::from_iter(notes.filter_map(|service| stop_signal::note(service, &tasks, node_of)));
     let (mut rows, style) = (
         tasks_by_slot(tasks, nodes, services, now(), length),
         Style::of(&flags.list),
@@ -36,7 +41,10 @@ pub(super) fn print_tasks(
         // Scripts search this output for whole errors.
         (Style::Table, IdLength::Full) => print(&long_errors(&rows))?,
         (Style::Table, IdLength::Short) => eprint!("{}", long_errors(&rows)),
-        (Style::Ids | Style::Json | Style::Template(_), _) => {}
+        (Style::Ids | Style::Json | Style::Template(_), _) => return Ok(()),
+    }
+    for note in notes {
+        eprintln!("note: {note}");
     }
     Ok(())
 }

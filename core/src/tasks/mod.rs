@@ -14,4 +14,5 @@ pub mod reprieve;
 pub mod rerun;
 pub mod restart_policy;
 pub mod scheduler;
+pub mod stop_signal;
 pub mod triggers;

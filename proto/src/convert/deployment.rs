@@ -156,6 +156,7 @@ impl From<&Report> for v1::ServiceReport {
             progress: report.progress.encode(),
             ports: report.ports.encode(),
             warnings: report.warnings.clone(),
+            notes: report.notes.clone(),
         }
     }
 }
@@ -173,6 +174,7 @@ impl TryFrom<v1::ServiceReport> for Report {
             progress: Field::decode("progress", message.progress)?,
             ports: Field::decode("ports", message.ports)?,
             warnings: message.warnings,
+            notes: message.notes,
         })
     }
 }

@@ -11583,6 +11583,8 @@ pub struct ServiceReport {
     pub ports: ::prost::alloc::vec::Vec<ServedPort>,
     #[prost(string, repeated, tag = "5")]
     pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(string, repeated, tag = "960")]
+    pub notes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// Absent while the verdict is open.
     #[prost(oneof = "service_report::Verdict", tags = "1, 2")]
     pub verdict: ::core::option::Option<service_report::Verdict>,

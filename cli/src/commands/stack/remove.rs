@@ -180,6 +180,7 @@ fn dependants_first(mut left: Vec<Service>) -> Vec<Service> {
 async fn stopped(stack: &str, mut services: Vec<Service>, client: &Client) -> Result<()> {
     let mut tell_at = Some(Instant::now() + SILENCE);
     let mut named = BTreeSet::new();
+    let mut watch = swarmlet_core::stop_signal::StopWatch::default();
     let wait = Wait::open(format!("the tasks of stack {stack} to stop"));
     loop {
         let mut tasks = repeat(async || client.tasks("", "").await).await?;
@@ -190,6 +191,7 @@ async fn stopped(stack: &str, mut services: Vec<Service>, client: &Client) -> Re
             let is_left = !task.is_member() && containers.any(|one| is_of(&one.labels, stack));
             task.is_live() && (is_own || is_left)
         });
+        crate::progress::note_kills(&mut watch, &tasks, client).await;
         for service in
             services.extract_if(.., |one| tasks.iter().all(|task| task.service != one.id))
         {

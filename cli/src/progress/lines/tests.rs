@@ -20,6 +20,7 @@ fn report(states: &[(TaskState, Option<&str>)], total: usize) -> Report {
             ..Progress::default()
         },
         ports: Vec::new(),
+        notes: Vec::new(),
         warnings: Vec::new(),
     }
 }

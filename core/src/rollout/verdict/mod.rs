@@ -134,6 +134,8 @@ pub struct Report {
     pub ports: Vec<ServedPort>,
     /// What the user should know, although it has converged.
     pub warnings: Vec<String>,
+    /// Why the wait took longer than necessary. Empty while the verdict is open.
+    pub notes: Vec<String>,
 }
 
 impl Report {
@@ -151,6 +153,7 @@ impl Report {
             },
             ports: Vec::new(),
             warnings: Vec::new(),
+            notes: Vec::new(),
         }
     }
 
@@ -231,6 +234,7 @@ pub(crate) fn judge_alone(state: &State, id: &ServiceId, goal: &Goal, now: Times
         progress: case.tally.progress(now),
         ports: Vec::new(),
         warnings: Vec::new(),
+        notes: Vec::new(),
     };
     match failure.or_else(|| case.blocked()) {
         Some(failure) => report.verdict = Verdict::Failed(failure),
@@ -256,6 +260,7 @@ pub(crate) fn judge_alone(state: &State, id: &ServiceId, goal: &Goal, now: Times
         let unproven = crate::release::warning(state, service).filter(|_| is_recent(ended, goal));
         report.warnings.extend(unproven);
         report.warnings.extend(case.role_warnings());
+        report.notes.extend(case.kill_note());
     }
     if report.verdict == Verdict::Converged {
         requests::warn(service, &mut report);
@@ -343,6 +348,14 @@ impl Case<'_> {
         let failure = self.tally.crashing().or_else(|| self.tally.given_up());
         let failure = failure.or_else(|| self.tally.never_healthy(self.goal.since));
         failure.or_else(|| self.no_node().or_else(|| self.stuck()))
+    }
+
+    /// The note on tasks that were killed during the wait.
+    fn kill_note(&self) -> Option<String> {
+        let (state, service) = (self.state, self.tally.service);
+        let tasks = state.tasks_of(&service.id);
+        let recent = tasks.filter(|task| task.status.at >= self.goal.since);
+        crate::stop_signal::note(service, recent, |task| state.node(task.node.as_ref()?))
     }
 
     /// How long nothing has happened to the service's tasks. Restarts do not count.

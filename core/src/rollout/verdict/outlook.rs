@@ -90,11 +90,35 @@ impl Case<'_> {
             }),
         };
         let doing = member_stops::update_wait(state, service, self.now);
+        if let Some(stop) = self.stop_outlook().filter(|_| doing.is_none()) {
+            return stop;
+        }
         let doing = doing.or_else(|| awaited_task(state, service));
         self.until(
             doing.as_deref().unwrap_or("watches its new tasks"),
             deadline,
         )
+    }
+
+    /// A drain and a stop end long before the progress deadline, unless the task's node is unreachable.
+    fn stop_outlook(&self) -> Option<String> {
+        let (state, service) = (self.state, self.tally.service);
+        let mut tasks = state.tasks_of(&service.id);
+        let task =
+            tasks.find(|task| task.status.state == TaskState::Running && !task.is_member())?;
+        state
+            .node(task.node.as_ref()?)
+            .filter(|node| node.is_ready())?;
+        let name = task.name();
+        if task.desired > TaskState::Running {
+            let grace = Value::Duration(task.spec.stop_grace_period());
+            return Some(format!(
+                "task {name} stops within its grace period of {grace}"
+            ));
+        }
+        let end = task.draining?.since.after(service.spec.lb.drain_timeout());
+        let left = self.left(end);
+        (self.now < end).then(|| format!("task {name} finishes its connections for at most {left}"))
     }
 
     /// [`Progress::running_work`](super::Progress::running_work).

@@ -10,6 +10,7 @@ use crate::testing::{World, ingress, node_id, observed, service_id, spec};
 
 mod ports;
 mod slow_drain;
+mod waits;
 
 const MONITOR: Duration = Duration::from_secs(5);
 const MOMENT: Duration = Duration::from_millis(1);

@@ -8,7 +8,7 @@ use std::{
 
 use anyhow::{Result, anyhow, ensure};
 use swarmlet_integration_tests::{
-    Output,
+    Image, Output,
     measured::{at_most, noted, within},
     wait_until,
 };
@@ -177,4 +177,59 @@ fn slow_requests_to_draining_tasks_survive_the_leader() {
             .count()
     });
     at_most("slow requests cut after the leader died", cut as u64, 0);
+}
+
+#[test]
+fn a_task_that_ignores_its_stop_signal_gets_one_note_that_helps() -> Result<()> {
+    let cluster = Cluster::with_image(&Image::nginx()?)?;
+    cluster.make_swarm(1)?;
+    let host = &cluster.hosts[0];
+    let file = host.namespace().directory().join("compose.yaml");
+    let notes = |args: &[&str]| {
+        let output = host.swarmlet(args)?;
+        let count = output.stderr.matches("add init: true").count();
+        output.success().map(|_| count)
+    };
+    let deploy = |version: u32, init: bool| {
+        let service = format!(
+            "image: nginx, command: [busybox, sleep, '60{version}'], init: {init}, stop_grace_period: 3s, \
+             deploy: {{replicas: 2, update_config: {{monitor: 1s, parallelism: 0}}}}"
+        );
+        std::fs::write(&file, format!("services: {{web: {{{service}}}}}"))?;
+        notes(&[
+            "stack",
+            "deploy",
+            "--no-resolve-image",
+            "-c",
+            &file.to_string_lossy(),
+            "shop",
+        ])
+    };
+    let (list, remove) = (
+        ["service", "ps", "shop_web"],
+        ["stack", "rm", "--yes", "shop"],
+    );
+    assert_eq!(
+        [
+            deploy(1, false)?,
+            deploy(2, false)?,
+            notes(&list)?,
+            notes(&remove)?
+        ],
+        [0, 1, 1, 1]
+    );
+
+    assert_eq!(
+        [deploy(1, true)?, deploy(2, true)?, notes(&list)?],
+        [0, 0, 0]
+    );
+    // A clean end by SIGTERM shows that the advice works.
+    let mut codes = String::new();
+    for host in &cluster.hosts {
+        codes += &host
+            .docker(&["ps", "--all", "--format", "{{.Status}}"])?
+            .success()?;
+    }
+    assert_eq!(codes.matches("Exited (143)").count(), 2, "{codes}");
+    Ok(())
 }
