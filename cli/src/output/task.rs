@@ -48,6 +48,9 @@ pub(crate) struct TaskRow {
     /// `name` and `node` with identifiers.
     #[serde(skip)]
     unresolved: [String; 2],
+    /// The error for a narrow table, if its beginning would hide the cause.
+    #[serde(skip)]
+    short_error: Option<String>,
     /// The image for a narrow table.
     #[serde(skip)]
     short_image: String,
@@ -157,14 +160,20 @@ impl TaskRow {
         self.history = false;
     }
 
-    /// The beginning of the error, if the whole does not fit its column.
+    /// A part of the error, if the whole does not fit its column.
     fn cut_error(&self) -> Option<String> {
         let width = match self.length {
             Some(IdLength::Full) => FULL_ERROR_WIDTH,
             _ => ERROR_WIDTH,
         };
-        let beginning = self.error.chars().take(width - 1);
-        (self.error.chars().count() > width).then(|| beginning.chain(['…']).collect())
+        if self.error.chars().count() <= width {
+            return None;
+        }
+        let text = self.short_error.as_ref().unwrap_or(&self.error);
+        if text.chars().count() <= width {
+            return Some(text.clone());
+        }
+        Some(text.chars().take(width - 1).chain(['…']).collect())
     }
 }
 
@@ -294,6 +303,7 @@ fn row(
         ranges: range_text(&ports),
         release: None,
         role: None,
+        short_error: problems::exit_cause(task).filter(|_| length == IdLength::Short),
         short_image: task.spec.container().map(short_image).unwrap_or_default(),
         length: Some(length),
         history,

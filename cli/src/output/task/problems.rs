@@ -33,6 +33,14 @@ pub(super) fn of(task: &Task, node: Option<&Node>, now: Timestamp) -> Vec<String
         .collect()
 }
 
+/// The error of a task that has exited, with few words before its cause.
+pub(super) fn exit_cause(task: &Task) -> Option<String> {
+    let code = task.status.container.as_ref()?.exit_code?;
+    let error = task.status.error.as_ref()?;
+    let (_, cause) = error.split_once(&format!(" ({code}): "))?;
+    Some(format!("exit {code}: {cause}"))
+}
+
 /// Adds that a task may have done its work more than once.
 pub(super) fn add_starts(problems: &mut String, task: &Task) {
     let starts = task.status.restarts().saturating_add(1);

@@ -152,3 +152,20 @@ fn only_a_table_with_roles_has_their_column() {
     db.primary.task = Some(tasks[1].id.clone());
     assert_eq!(last_words(&db), "ROLE standby primary ago");
 }
+
+#[test]
+fn the_column_keeps_the_cause_of_an_exit() {
+    let error = "task: non-zero exit (137): out of memory";
+    let killed = |task: &mut Task| {
+        task.status.state = TaskState::Failed;
+        task.status.error = Some(error.to_owned());
+        task.status.container.get_or_insert_default().exit_code = Some(137);
+    };
+    let cell = |length| {
+        rows(1, NodeState::Ready, length, killed)[0]
+            .cells()
+            .remove(6)
+    };
+    assert_eq!(cell(IdLength::Short), "\"exit 137: out of memory\"");
+    assert_eq!(cell(IdLength::Full), format!("\"{error}\""));
+}
