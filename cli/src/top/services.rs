@@ -18,6 +18,7 @@ pub(crate) struct ServiceLine {
     /// Running and wanted tasks.
     pub(crate) tasks: String,
     pub(crate) level: Level,
+    pub(crate) has_failed_recently: bool,
     /// The sums over `containers`.
     pub(crate) cpu: String,
     pub(crate) memory: String,
@@ -91,6 +92,7 @@ pub(crate) fn line(service: &Service, lists: &Lists, now: Timestamp) -> ServiceL
         name: service.spec.name.clone(),
         tasks: condition.counts.to_string(),
         level,
+        has_failed_recently: condition.has_failed_recently,
         state: match condition.detail {
             Some(detail) => format!("{word}{roles}: {detail}"),
             None => format!("{word}{roles}"),

@@ -7,6 +7,7 @@ use super::chart;
 use super::parts::{View, advice, class, meter, state, steps, table};
 use super::stacks::{self, addresses, stack_of};
 use crate::output::counted;
+use crate::top::feed::Lists;
 use crate::top::hosts::{self, HostColumn};
 use crate::top::model::{Level, summary};
 use crate::top::problems::{self, Problem};
@@ -64,8 +65,9 @@ pub(super) fn service_table(view: &View<'_>, lines: &[ServiceLine]) -> Markup {
     )
 }
 
-fn verdict(view: &View<'_>, lines: &[ServiceLine]) -> Markup {
-    let mut problems = problems::all(&view.data.lists);
+/// The most important one is first.
+fn problems_of(lists: &Lists, lines: &[ServiceLine]) -> Vec<Problem> {
+    let mut problems = problems::all(lists);
     // Findings wait until a trouble has lasted, but the headline must agree with the table below it.
     for line in lines.iter().filter(|it| it.level != Level::Good) {
         if !problems
@@ -77,9 +79,14 @@ fn verdict(view: &View<'_>, lines: &[ServiceLine]) -> Markup {
                 line.advice.clone().unwrap_or_default(),
             );
             problems.push(Problem {
-                level: line.level,
+                // A service that keeps failing runs most of the time, and that is no change that ends by itself.
+                level: if line.has_failed_recently {
+                    Level::Bad
+                } else {
+                    line.level
+                },
                 is_outage: false,
-                is_warning: false,
+                is_warning: line.has_failed_recently,
                 text,
                 remedy,
                 service: Some(line.name.clone()),
@@ -87,6 +94,11 @@ fn verdict(view: &View<'_>, lines: &[ServiceLine]) -> Markup {
         }
     }
     problems.sort_by_key(|problem| (!problem.is_outage, problem.level));
+    problems
+}
+
+fn verdict(view: &View<'_>, lines: &[ServiceLine]) -> Markup {
+    let problems = problems_of(&view.data.lists, lines);
     let outages = problems.iter().filter(|problem| problem.is_outage).count();
     let (level, headline) = match problems.iter().filter(|it| it.level == Level::Bad).count() {
         count if outages > 0 => {
@@ -171,5 +183,30 @@ fn host(view: &View<'_>, host: &HostColumn) -> Markup {
                 @if host.tasks.len() > TASKS_PER_HOST { span.quiet { "+" (host.tasks.len() - TASKS_PER_HOST) " more" } }
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use swarmlet_core::model::TaskState;
+
+    use super::*;
+    use crate::output::samples::{NOW, service, task};
+
+    #[test]
+    fn a_service_that_runs_between_two_failures_is_a_warning() {
+        let web = service(1, "web", 1);
+        let mut failed = task(&web, 1, 1, TaskState::Failed);
+        failed.desired = TaskState::Shutdown;
+        let lists = Lists {
+            tasks: vec![failed, task(&web, 2, 1, TaskState::Running)],
+            services: vec![web],
+            ..Lists::default()
+        };
+        let problems = problems_of(&lists, &services::lines(&lists, NOW));
+        let kinds = problems
+            .iter()
+            .map(|problem| (problem.level, problem.is_warning));
+        assert_eq!(Vec::from_iter(kinds), [(Level::Bad, true)]);
     }
 }

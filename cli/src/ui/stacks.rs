@@ -29,7 +29,8 @@ pub(super) fn section(view: &View<'_>) -> Markup {
             tr {
                 th { a href={ "stacks/" (name) } { (name) } }
                 @if let Some(latest) = lists.deployments.iter().find(|deployment| deployment.stack == *name) {
-                    td { (state(level(latest), &format!("#{} {}", latest.number, latest.state))) }
+                    @let (level, text) = result(latest.state, latest.restores);
+                    td { (state(level, &format!("#{} {text}", latest.number))) }
                     td { (view.ago(latest.started_at)) }
                 } @else { td { "-" } td { "-" } }
                 td { (members.len()) }
@@ -66,7 +67,8 @@ pub(super) fn page(view: &View<'_>, name: &str, history: &anyhow::Result<History
             tr {
                 th { "#" (deployment.number) }
                 td.wide {
-                    (state(level(deployment), &deployment.state.to_string()))
+                    @let (level, text) = result(deployment.state, deployment.restores);
+                    (state(level, &text))
                     @if let Some(failure) = &deployment.failure { small { (failure.reason) } }
                 }
                 td.wide {
@@ -131,11 +133,17 @@ fn address_texts(port: &PortSpec, published: &str) -> Vec<String> {
     options.names().iter().map(url).collect()
 }
 
-fn level(deployment: &Deployment) -> Level {
-    match deployment.state {
-        DeploymentState::Succeeded => Level::Good,
-        DeploymentState::Running => Level::Busy,
-        DeploymentState::Failed | DeploymentState::RolledBack => Level::Bad,
+/// A successful rollback must not look as if the latest code runs.
+fn result(state: DeploymentState, restores: Option<u32>) -> (Level, String) {
+    match (state, restores) {
+        (DeploymentState::Succeeded, Some(target)) => {
+            (Level::Busy, format!("succeeded as a rollback to #{target}"))
+        }
+        (DeploymentState::Succeeded, None) => (Level::Good, state.to_string()),
+        (DeploymentState::Running, _) => (Level::Busy, state.to_string()),
+        (DeploymentState::Failed | DeploymentState::RolledBack, _) => {
+            (Level::Bad, state.to_string())
+        }
     }
 }
 
@@ -143,6 +151,14 @@ fn level(deployment: &Deployment) -> Level {
 mod tests {
     use super::*;
     use crate::values;
+
+    #[test]
+    fn a_rollback_is_not_shown_as_an_ordinary_success() {
+        let shown = |restores| result(DeploymentState::Succeeded, restores);
+        assert_eq!(shown(None), (Level::Good, "succeeded".to_owned()));
+        let rollback = "succeeded as a rollback to #1".to_owned();
+        assert_eq!(shown(Some(1)), (Level::Busy, rollback));
+    }
 
     #[test]
     fn a_port_with_a_name_has_a_url() {

@@ -37,6 +37,8 @@ pub struct ServiceCondition {
     pub detail: Option<String>,
     /// What a user can do next.
     pub advice: Option<String>,
+    /// Whether all tasks run again, but one has failed within the last minute.
+    pub has_failed_recently: bool,
 }
 
 /// A condition. `Display` gives one word without spaces, which scripts may compare.
@@ -188,6 +190,7 @@ pub fn with_operations<'a>(
     ServiceCondition {
         word,
         counts,
+        has_failed_recently: word == Word::Running && trouble::recent_failure(&seen).is_some(),
         advice: match word {
             Word::Restoring => None,
             Word::NoPrimary => seen.vacancy().map(|vacancy| vacancy.advice),
