@@ -7,14 +7,16 @@ use std::time::Duration;
 
 use anyhow::{Result, anyhow, bail};
 use futures_util::future::join_all;
+use swarmlet_proto::v1;
 use tokio::time::timeout;
 
 use super::up::distinct;
 use super::up::facts::Facts;
 use crate::args::Format;
+use crate::client::{call, read};
 use crate::output::counted;
 use crate::output::finding::{Finding, Level, report};
-use crate::remote::{Failure, Session, SshHost, managers};
+use crate::remote::{Failure, Session, SshHost, connect, managers};
 
 /// Time for the login and all checks of a host. Each check has a deadline of a few seconds.
 const DEADLINE: Duration = Duration::from_secs(90);
@@ -37,20 +39,70 @@ pub(crate) async fn run(hosts: &[SshHost], format: Format) -> Result<ExitCode> {
         .map_err(|(host, failure)| anyhow!("cannot find the managers of {host}: {failure}"))?;
     let checks = distinct(&hosts).into_iter().map(|host| async move {
         let findings = check(host).await.unwrap_or_else(|failure| {
-            vec![Finding::problem("host", failure.reason, failure.remedy)]
+            Some(vec![Finding::problem(
+                "host",
+                failure.reason,
+                failure.remedy,
+            )])
         });
-        match format {
-            Format::Json => (host.to_string(), findings),
-            Format::Table => (host.to_string(), shortened(findings)),
-        }
+        (host, findings)
     });
-    report(&combined(join_all(checks).await), format)
+    let (mut all, mut restricted) = (Vec::new(), Vec::new());
+    for (host, findings) in join_all(checks).await {
+        match (findings, format) {
+            (Some(findings), Format::Json) => all.push((host.to_string(), findings)),
+            (Some(findings), Format::Table) => all.push((host.to_string(), shortened(findings))),
+            (None, _) => restricted.push(host.clone()),
+        }
+    }
+    if !restricted.is_empty() {
+        all.push((CLUSTER.to_owned(), without_login(&restricted).await));
+    }
+    report(&combined(all), format)
 }
 
-async fn check(host: &SshHost) -> Result<Vec<Finding>, Failure> {
+/// What the leader knows, for hosts whose key can only connect to the daemon.
+async fn without_login(hosts: &[SshHost]) -> Vec<Finding> {
+    let asking = async {
+        let client = connect(hosts).await?;
+        let answer = call(client.notifications().list_findings(v1::NotifierRequest {})).await?;
+        let found: Result<Vec<_>, _> = answer.findings.into_iter().map(read).collect();
+        anyhow::Ok(found?)
+    };
+    let mut findings = match asking.await {
+        Ok(found) => Vec::from_iter(
+            found
+                .into_iter()
+                .filter_map(|one| Finding::of_cluster(one, None)),
+        ),
+        Err(error) => {
+            let found = format!("cannot check the cluster: {error:#}");
+            vec![Finding::problem(
+                "cluster",
+                found,
+                "run `swarmlet doctor` on a manager",
+            )]
+        }
+    };
+    if findings.iter().all(|finding| finding.level == Level::Ok) {
+        findings.push(Finding::ok("cluster", "no known problems"));
+    }
+    let names = Vec::from_iter(hosts.iter().map(ToString::to_string)).join(", ");
+    findings.push(Finding::warning(
+        "host",
+        format!(
+            "the host checks were skipped on {names}: your SSH key can only connect to the daemon"
+        ),
+        "to check a host, log in to it, and run `swarmlet doctor`",
+    ));
+    findings
+}
+
+/// `None` if the key cannot run the checks.
+async fn check(host: &SshHost) -> Result<Option<Vec<Finding>>, Failure> {
     let remedy = format!("run `swarmlet doctor` on the host (`{}`)", host.login());
+    let mut session = Session::start(host)?;
     let checking = async {
-        let mut session = Session::start(host)?;
         if !Facts::parse(&session.done("facts").await?).has_program() {
             let remedy = format!("run `swarmlet up {host}`");
             return Err(Failure::new("swarmlet is not installed", remedy));
@@ -60,13 +112,17 @@ async fn check(host: &SshHost) -> Result<Vec<Finding>, Failure> {
     let answer = timeout(DEADLINE, checking).await.map_err(|_| {
         let reason = format!("the checks timed out after {} s", DEADLINE.as_secs());
         Failure::new(reason, &remedy)
-    })??;
+    })?;
+    if session.is_restricted() {
+        return Ok(None);
+    }
+    let answer = answer?;
     let findings = Finding::read_all(&answer.text);
     if findings.is_empty() {
         let reason = format!("`swarmlet doctor` failed: {}", answer.last_message());
         return Err(Failure::new(reason, remedy));
     }
-    Ok(findings)
+    Ok(Some(findings))
 }
 
 /// Replaces the checks that have passed with their number. Each host has about twenty.

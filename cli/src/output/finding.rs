@@ -4,6 +4,8 @@ use std::process::ExitCode;
 
 use anyhow::Result;
 use serde::{Deserialize, Serialize};
+use swarmlet_core::findings::{self, FindingLevel};
+use swarmlet_core::model::NodeId;
 
 use crate::args::Format;
 use crate::output::{columns, counted, print};
@@ -78,6 +80,26 @@ impl Finding {
         remedy: impl Into<String>,
     ) -> Self {
         Self::new(Level::Problem, subject, found, remedy)
+    }
+
+    /// A finding of the leader, as the node `own` prints it.
+    pub(crate) fn of_cluster(found: findings::Finding, own: Option<&NodeId>) -> Option<Self> {
+        Some(Self {
+            host: None,
+            level: match found.level {
+                FindingLevel::Unclear => return None,
+                FindingLevel::Ok => Level::Ok,
+                FindingLevel::Warning => Level::Warning,
+                FindingLevel::Problem => Level::Problem,
+            },
+            elsewhere: found.node.is_none_or(|node| own != Some(&node)),
+            outage: found.is_outage,
+            engine_unavailable: false,
+            terminates_drained: None,
+            subject: found.check,
+            found: found.text,
+            remedy: found.remedy,
+        })
     }
 
     /// Marks a finding that is not about the host that has found it.

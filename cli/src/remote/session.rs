@@ -20,6 +20,7 @@ const OUTPUT: usize = 1 << 20;
 pub(crate) struct Session {
     running: Running,
     host: SshHost,
+    is_restricted: bool,
 }
 
 /// The result of a task.
@@ -46,7 +47,13 @@ impl Session {
         Ok(Self {
             running: Running::start(host, AS_ROOT, &[SCRIPT, "swarmlet"])?,
             host: host.clone(),
+            is_restricted: false,
         })
+    }
+
+    /// Whether a task has failed because the key runs `swarmlet dial-stdio` instead of any command.
+    pub(crate) fn is_restricted(&self) -> bool {
+        self.is_restricted
     }
 
     /// Gives the host a task and waits for its end.
@@ -127,9 +134,10 @@ impl Session {
                 continue;
             }
             if super::Greeting::parse(&line).is_some() {
+                self.is_restricted = true;
                 return Err(Failure::new(
                     "your SSH key can only connect to the daemon",
-                    "use `swarmlet top` or `swarmlet ui` to see problems, or ask an administrator",
+                    "this command needs a key that can run commands on the host, as root or with sudo",
                 ));
             }
             if text.len() < OUTPUT {

@@ -21,6 +21,7 @@ if [ ! -d "$nodes/$2" ]; then
     exit 255
 fi
 echo "Welcome to $2"
+[ ! -e "$nodes/restricted" ] || NODE=$nodes/$2 exec swarmlet dial-stdio --as ci --role admin
 NODE=$nodes/$2 exec sh -c "$3"
 "#;
 
@@ -311,4 +312,24 @@ fn doctor_checks_the_hosts_and_counts_an_unreachable_one_as_a_problem() {
         "Error: with --join or daemon flags, doctor can only check the local machine: log in to node0, \
          and run `swarmlet doctor`",
     );
+}
+
+#[test]
+fn doctor_checks_the_cluster_with_a_key_that_only_reaches_the_daemon() {
+    let cluster = Cluster::with_workers(1);
+    let laptop = Laptop::new(&cluster);
+    fs::write(laptop.nodes.join("restricted"), "").unwrap();
+    let report = laptop.ok("node1,node0", &["doctor"]);
+    assert!(
+        report.contains("the host checks were skipped on node1, node0"),
+        "{report}"
+    );
+    assert!(report.contains("0 problems"), "{report}");
+
+    let create = "service create -d --name ng --constraint node.labels.gpu==yes /bin/sleep 600";
+    laptop.ok("node0", &create.split(' ').collect::<Vec<_>>());
+    wait_until("a finding about the service", || {
+        let report = laptop.run("node0", &["doctor"]).stdout;
+        report.contains("no-node").then_some(()).ok_or(report)
+    });
 }

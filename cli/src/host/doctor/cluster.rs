@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use swarmlet_core::findings::{self, FindingLevel};
-use swarmlet_core::model::{Node, NodeId, Service, Task, Version};
+use swarmlet_core::findings;
+use swarmlet_core::model::{Node, Service, Task, Version};
 use swarmlet_core::state::State;
 use swarmlet_proto::{clock, v1};
 use tokio::time::timeout;
 
-use super::{Finding, Level};
+use super::Finding;
 use crate::client::{Client, ClientError, call, read};
 use crate::commands::backup_schedule;
 
@@ -34,26 +34,6 @@ pub(super) async fn ask(
 /// The findings that need no further request.
 pub(super) fn of_nodes(nodes: &[(Node, String)]) -> Vec<findings::Finding> {
     findings::all(&state(nodes, Vec::new(), Vec::new()), clock::now())
-}
-
-/// A finding as the node `own` prints it.
-pub(super) fn shown(found: findings::Finding, own: Option<&NodeId>) -> Option<Finding> {
-    Some(Finding {
-        host: None,
-        level: match found.level {
-            FindingLevel::Unclear => return None,
-            FindingLevel::Ok => Level::Ok,
-            FindingLevel::Warning => Level::Warning,
-            FindingLevel::Problem => Level::Problem,
-        },
-        elsewhere: found.node.is_none_or(|node| own != Some(&node)),
-        outage: found.is_outage,
-        engine_unavailable: false,
-        terminates_drained: None,
-        subject: found.check,
-        found: found.text,
-        remedy: found.remedy,
-    })
 }
 
 async fn list(

@@ -230,7 +230,11 @@ async fn of_cluster(
             listed.push(found);
         }
     }
-    shown.extend(listed.into_iter().filter_map(|it| cluster::shown(it, own)));
+    shown.extend(
+        listed
+            .into_iter()
+            .filter_map(|it| Finding::of_cluster(it, own)),
+    );
     // A volume may be left out of the backups on purpose.
     if shown
         .iter()
@@ -393,7 +397,7 @@ mod tests {
             (three, "unreachable".to_owned()),
         ];
         let listed = cluster::of_nodes(&nodes).into_iter();
-        let shown = listed.filter_map(|it| cluster::shown(it, Some(&nodes[0].0.id)));
+        let shown = listed.filter_map(|it| Finding::of_cluster(it, Some(&nodes[0].0.id)));
         let lines = shown.chain(reached(&nodes)).map(|it| it.found);
         let expected = [
             "the clock of host1 (10.99.0.1) is about 5 s ahead of the other nodes'",
