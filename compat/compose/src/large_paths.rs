@@ -7,7 +7,7 @@ use swarmlet_core::model::{Digest, Mount, MountKind, MountOptions, path_below};
 
 use crate::local_mounts::Local;
 use crate::message::Message;
-use crate::paths::LEFT_OUT;
+use crate::paths::{Found, LEFT_OUT};
 use crate::project::Stack;
 use crate::service::Draft;
 
@@ -65,9 +65,16 @@ pub(crate) fn mount(local: &Local<'_>, excess: &std::io::Error, draft: &mut Draf
         path, shown, item, ..
     } = *local;
     if let Some(writer) = writer(local, draft) {
+        let (service, target) = (draft.project.service_name(draft.name), local.target);
+        let copy = match draft.project.find(std::path::Path::new(path)) {
+            Ok(Found::Directory(..)) => {
+                format!("{}/. {service}:{target}", shown.trim_end_matches('/'))
+            }
+            _ => format!("{shown} {service}:DIRECTORY"),
+        };
         return item.error(format!(
             "{shown} is too large to upload with the stack: {excess}. This limit applies because {writer}. For data, \
-             mount a named volume, and fill it with `swarmlet volume restore` or `swarmlet cp`"
+             mount a named volume and deploy; then, to fill the empty volume, run `swarmlet cp {copy}`"
         ));
     }
     let below = local.taken.iter();

@@ -97,6 +97,8 @@ pub(crate) struct Log {
     literal: RefCell<BTreeSet<Position>>,
     /// The values that start with `/` only because a variable before it is empty.
     pub(crate) lost_starts: RefCell<BTreeSet<Position>>,
+    /// The first suspicious one of each file. It is reported only with other errors, because it is valid within a text.
+    pub(crate) no_break_spaces: RefCell<BTreeSet<Position>>,
 }
 
 #[derive(Debug, Default)]
@@ -196,6 +198,17 @@ impl Log {
         let mut unset = self.unset.into_inner();
         for error in &mut errors {
             name_unset(error, &unset);
+        }
+        for at in self.no_break_spaces.into_inner() {
+            if let Some(first) = errors.iter().position(|error| error.at.file == at.file) {
+                let text = format!(
+                    "column {} has a no-break space (U+00A0), which YAML does not read as a space: replace all of them \
+                     with ordinary spaces",
+                    at.column
+                );
+                let key = String::new();
+                errors.insert(first, Message { at, key, text });
+            }
         }
         if let Some(last) = errors.last().filter(|_| is_full) {
             errors.push(Message {

@@ -518,10 +518,14 @@ fn stack_name(
         .or(in_file)
         .unwrap_or_else(of_directory);
     if !is_valid(&name) {
-        let at = documents.first().map(|document| document.at.clone())?;
+        let (at, key) = match (&source.name, given) {
+            (Some(_), _) => (Position::whole_file("command line".into()), ""),
+            (None, Some(_)) => (Position::whole_file("COMPOSE_PROJECT_NAME".into()), ""),
+            (None, None) => (documents.first()?.at.clone(), "name"),
+        };
         let text =
             format!("invalid name {name:?} of the stack: expected letters, digits, '-' and '_'");
-        log.error(&at, "name", text);
+        log.error(&at, key, text);
         return None;
     }
     Some(name)

@@ -129,6 +129,9 @@ impl Node {
 /// Parses the documents of a file; there is at least one. Errors go to `log`; `None` if the text is not YAML.
 pub(crate) fn parse(file: &Arc<str>, text: &str, log: &Log) -> Option<Vec<Node>> {
     log.spend(&Position::whole_file(Arc::clone(file)), "", 0, text.len())?;
+    log.no_break_spaces
+        .borrow_mut()
+        .extend(no_break_space(file, text));
     let mut reader = Reader {
         parser: Parser::new_from_str(text),
         file,
@@ -142,6 +145,20 @@ pub(crate) fn parse(file: &Arc<str>, text: &str, log: &Log) -> Option<Vec<Node>>
             None
         }
     }
+}
+
+/// The first no-break space where YAML needs a space. Text from a web page has them, and they become part of a key or a value.
+fn no_break_space(file: &Arc<str>, text: &str) -> Option<Position> {
+    text.lines().zip(1..).find_map(|(content, line)| {
+        let (before, _) = content.split_once('\u{a0}')?;
+        let before_spaces = before.trim_end();
+        let is_syntax = before_spaces.is_empty() || before_spaces.ends_with([':', '-']);
+        (is_syntax && !before.trim_start().starts_with('#')).then(|| Position {
+            file: Arc::clone(file),
+            line,
+            column: before.chars().count() + 1,
+        })
+    })
 }
 
 struct Reader<'a> {

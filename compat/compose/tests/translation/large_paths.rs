@@ -67,7 +67,12 @@ fn what_a_container_may_write_is_refused() {
     ] {
         let error = translated(services).map(drop).unwrap_err();
         assert!(error.contains(reason), "{error}");
-        assert!(error.contains("`swarmlet volume restore` or `swarmlet cp`"));
+        let copy = if services[0].contains("site") {
+            "./site/. s_s0:/srv"
+        } else {
+            "./model.bin s_s0:DIRECTORY"
+        };
+        assert!(error.contains(&format!("`swarmlet cp {copy}`")), "{error}");
     }
 }
 

@@ -232,3 +232,39 @@ fn a_mode_that_a_secret_loses_is_noted() {
         assert_eq!(notes.len(), usize::from(is_noted), "{mode:o} {reference}");
     }
 }
+
+#[test]
+fn an_invalid_name_from_outside_is_not_blamed_on_the_file() {
+    let files = [("/srv/My.Shop/web/compose.yaml", ONE)];
+    let errors = translated(&files, |source| {
+        source.name = Some("feature/login".to_owned())
+    });
+    let error = errors.map(drop).unwrap_err().to_string();
+    assert!(
+        error.starts_with("command line: invalid name \"feature/login\""),
+        "{error}"
+    );
+}
+
+#[test]
+fn a_no_break_space_is_named_before_the_errors_that_it_causes() {
+    let read = |text: &str| {
+        let text = text.replace('~', "\u{a0}");
+        translated(&[("/srv/My.Shop/web/compose.yaml", &text)], |_| {}).map(drop)
+    };
+    for (text, place) in [
+        ("services:\n~~a:\n    image: one", "2: column 1"),
+        ("services:\n  a:\n    image:~one", "3: column 11"),
+        (
+            "services:\n  a:\n    image: one\n  ~~user: me",
+            "4: column 3",
+        ),
+    ] {
+        let error = read(text).unwrap_err().0.remove(0).to_string();
+        assert!(
+            error.contains(&format!(":{place} has a no-break space")),
+            "{error}"
+        );
+    }
+    read("services: {a: {image: one, labels: {price: 'total:~5'}}}").unwrap();
+}
