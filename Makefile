@@ -114,10 +114,11 @@ mutants: ## Makes small changes to the code and lists those that no test notices
 kernel-program: ## Compiles the BPF objects after a change of their C sources; needs clang-14 and libbpf-dev.
 	network/compile-bpf
 
-generate: ## Generates the code of the messages, commands.md, metrics.md and the man pages again, after a change of a .proto file, a setting, a flag or a metric.
+generate: ## Generates the code of the messages, commands.md, compose-keys.md, metrics.md and the man pages again, after a change of a .proto file, a setting, a flag or a metric.
 	UPDATE_GOLDEN=1 $(CARGO) test --locked -p swarmlet-codegen
 	UPDATE_GOLDEN=1 $(TEST) --bin swarmlet -- args::reference:: args::man::
 	UPDATE_GOLDEN=1 $(TEST) --lib -- metrics::reference_tests::
+	UPDATE_GOLDEN=1 $(TEST) --test translation -- extension_keys::
 
 record-interfaces: ## Lists what the released PROGRAM=PATH offers, in cli/tests/releases/interfaces/RELEASE (RELEASE=NAME).
 	@test -x '$(PROGRAM)' -a -n '$(RELEASE)' || { echo "run make record-interfaces PROGRAM=PATH RELEASE=format-4"; exit 1; }
@@ -238,7 +239,7 @@ bench-network: bench-binaries ## Networks on both paths, compared with Docker Sw
 bench-node: bench-binaries ## A node's balancer: 1,000 ports published, 20 upgrades under load (as root; 5 minutes).
 	$(BENCH)
 
-bench-cluster: bench-binaries ## A cluster compared with Docker Swarm on the same engines (as root; 15 minutes). ARGS=--moves: a volume's move. ARGS=--images: a built image. ARGS=--backups: live backups.
+bench-cluster: bench-binaries ## A cluster compared with Docker Swarm on the same engines (as root; 15 minutes). ARGS=--moves: a volume's move. ARGS=--images: a built image. ARGS=--backups: live backups. ARGS=--deploy: a changed line.
 	$(BENCH)
 
 bench-scale: bench-binaries ## Idle nodes compared with Docker Swarm; 100 nodes with 1,000 tasks (as root; 10 minutes). ARGS=--nodes=200.

@@ -250,7 +250,7 @@ mod tests {
             ("check-start-period", "a check passes [default: 60s]"),
             ("rollback-progress-deadline", "no limit [default: 10m]"),
             ("update-delay", "is replaced [default: 0s]"),
-            ("update-order", "the new task [default: stop-first]"),
+            ("update-order", "has no writable mount]"),
             (
                 "restart-condition",
                 "exited [default: any; for jobs: on-failure]",

@@ -169,6 +169,10 @@ const PAGES: &[(&str, Example)] = &[
         DoesNotRun("is generated: `monitoring` compares it with the pages of a cluster"),
     ),
     (
+        "docs/reference/compose-keys.md",
+        DoesNotRun("is generated: the fast tests compare it with the translator"),
+    ),
+    (
         "docs/reference/performance.md",
         DoesNotRun("its commands are benchmarks, which need an idle machine"),
     ),

@@ -78,7 +78,7 @@ pub(crate) struct BalancerFlags {
     pub(crate) lb_half_closed_timeout: Option<Duration>,
     /// File for the access log [default: none]
     ///
-    /// The log has one line for each connection to a published port.
+    /// The log has one line for each connection to a published port, and one for each HTTP request on a route.
     #[arg(
         long,
         env = "SWARMLET_LB_ACCESS_LOG",

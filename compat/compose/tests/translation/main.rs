@@ -6,6 +6,7 @@ mod answers;
 mod backup_marks;
 mod corpus;
 mod every_key;
+mod extension_keys;
 mod jobs;
 mod large_paths;
 mod limits;

@@ -389,7 +389,7 @@ settings! {
         /// It has no effect if `min_healthy_percent` or `max_percent` is given.
         6 => order: UpdateOrder = (UpdateOrder::StopFirst) {
             flag: "order", value_name: "ORDER", compose: "order", docker: Always("Order"), docker_since: 29,
-            help: "Order of stopping the old task and starting the new task",
+            help: "Order of stopping the old task and starting the new task [default: stop-first; start-first for a service that was created with a route or HTTPS and has no writable mount]",
         }
         /// The number is rounded up. If only `max_percent` is given, the default is 100, or 0 for global services.
         7 => min_healthy_percent: u32 {
