@@ -108,6 +108,10 @@ fn requests_and_use_of_all_hosts_reach_commands_metrics_and_the_page() {
         ],
         lines[..]
     );
+    ask(1, "GET /slow?ms=1100");
+    ask(1, "GET /cart");
+    cluster.prints("route logs --min-latency 1s", "GET shop.test/slow -> web ");
+    assert_eq!(cluster.typed("route logs --min-latency 1h"), "");
 
     wait_until("the memory of both tasks", || {
         let rows = cluster.typed("stats --format json web");
@@ -170,6 +174,7 @@ fn requests_and_use_of_all_hosts_reach_commands_metrics_and_the_page() {
         "services/web",
         "<figure class=\"card bad\"><figcaption><small>Errors",
     );
+    shows("services/web", "GET shop.test/slow");
     shows("requests", "<td>web.");
     shows("", "CPU and memory of all programs on all hosts");
     cluster.kill_daemon(0);
