@@ -195,3 +195,26 @@ fn a_user_removes_a_set_unless_it_is_a_base_and_hears_of_last_backups() {
     sets[2].cluster = "other".to_owned();
     assert!(answer(&sets, 2).unwrap_err().contains("another cluster"));
 }
+
+#[test]
+fn a_doubtful_backup_does_not_replace_the_one_that_a_user_removes() {
+    let mut state = crate::testing::World::new(1).state;
+    std::sync::Arc::make_mut(state.cluster.as_mut().unwrap()).id = cluster();
+    for (restored, verifies, losses) in [(100, false, 0), (49, false, 1), (100, true, 1)] {
+        let settings = crate::backup_schedule::Settings {
+            destination: "s3://shop".parse().ok(),
+            ..Default::default()
+        };
+        let mut schedule =
+            crate::backup_schedule::configured(None, &settings, Timestamp(0)).unwrap();
+        schedule.verifies = verifies;
+        let state = state.clone().with_backup_schedule(Some(schedule));
+        let mut bucket = Bucket::default();
+        bucket.day(1, "A", 100);
+        bucket.day(2, "A", restored);
+        let sets = bucket.sets();
+        let request = crate::losses::Request::RemoveBackupSet(&sets, &sets[0]);
+        let found = crate::losses::assess(&state, request).unwrap();
+        assert_eq!(found.len(), losses, "{restored} {verifies}");
+    }
+}

@@ -1,8 +1,8 @@
 //! What the removal of a backup set loses.
 
 use super::{Loss, LossKind, Refusal, RefusalKind};
-use crate::backup_sets::{BackupSet, time_name};
-use crate::model::OperationKind;
+use crate::backup_sets::{BackupSet, is_being_read, time_name};
+use crate::model::LastBackup;
 use crate::state::State;
 
 /// `sets` are all sets of the set's cluster, oldest first.
@@ -31,23 +31,32 @@ pub(super) fn remove_set(
     };
     let of_cluster = text("the cluster", &BackupSet::has_cluster).filter(|_| set.has_cluster());
     let mut losses = Vec::from_iter(of_cluster.map(|text| LossKind::Data.unnamed(text)));
-    for (volume, content, _) in set.volumes() {
-        // A volume that has started empty since, or a preview that was opened again, has other data under the same name.
-        let data = content.map(|content| content.data);
+    for (volume, content, bytes) in set.volumes() {
+        // As for retention, a backup replaces only one of the same data and kind, and not if it may be damaged.
         let has_data = |other: &BackupSet| {
-            other.volumes().any(|(name, content, _)| {
-                name == volume && content.map(|content| content.data) == data
+            other.volumes().any(|(name, own, size)| {
+                let is_doubtful =
+                    LastBackup::has_shrunk(bytes, size) || is_unverified(state, other);
+                (name, own) == (volume, content) && (other.time < set.time || !is_doubtful)
             })
         };
         let has_successor = others().any(|other| other.time > set.time && other.has_volume(volume));
         let what = if has_successor {
-            format!("the earlier data of volume {volume}")
+            format!(
+                "volume {volume} with this content (later ones have other data, are much smaller or are not verified)"
+            )
         } else {
             format!("volume {volume}")
         };
         losses.extend(text(&what, &has_data).map(|text| LossKind::Data.of(volume, text)));
     }
     Ok(losses)
+}
+
+/// Whether backups are verified, and no set has passed since this one began.
+fn is_unverified(state: &State, set: &BackupSet) -> bool {
+    let schedule = state.backup_schedule().filter(|schedule| schedule.verifies);
+    schedule.is_some_and(|schedule| schedule.last_good.iter().all(|good| good.set < set.time))
 }
 
 fn obstacle(state: &State, sets: &[BackupSet], set: &BackupSet) -> Option<String> {
@@ -70,11 +79,7 @@ fn obstacle(state: &State, sets: &[BackupSet], set: &BackupSet) -> Option<String
             dependants.join(", ")
         ));
     }
-    let is_read = state.operations().any(|operation| {
-        operation.is_active()
-            && !matches!(operation.kind, OperationKind::Backup | OperationKind::Move)
-    });
-    (is_read || cluster.returning.is_some()).then(|| {
-        "a restore or a verification may be reading it: try again when that has ended".to_owned()
+    (is_being_read(state, state.time()) || cluster.returning.is_some()).then(|| {
+        "a restore or a verification runs, or a restore has just failed and may need it: try again later".to_owned()
     })
 }
