@@ -9,6 +9,7 @@ use swarmlet_archive::sealed::Reader;
 use swarmlet_aws::store::Store;
 use swarmlet_core::images::{self, backups};
 use swarmlet_core::model::{Blob, BlobCopy, Digest, Location, OperationKind, SavedBlobs};
+use swarmlet_core::stacks;
 use swarmlet_core::state::State;
 use swarmlet_primitives::Backoff;
 use swarmlet_proto::beat;
@@ -210,7 +211,8 @@ impl ImageStore {
             retry_at: Instant::now() + PAUSE.delay(before),
         };
         self.memory().setbacks.insert(origin(blob), setback);
-        if before + 1 == REPORTED && backups::blobs_in_use(state).contains(&blob.digest) {
+        let used = || backups::blobs_in_use(&stacks::without_previews(state));
+        if before + 1 == REPORTED && used().contains(&blob.digest) {
             notifier::failed(&self.raft, OperationKind::Restore, "images", &reason).await;
         }
     }

@@ -10,6 +10,7 @@ use swarmlet_aws::store::{Store, StoreError};
 use swarmlet_core::backup_sets::{self, BackupSet, Item};
 use swarmlet_core::images::backups::{self, blob_named};
 use swarmlet_core::model::{ClusterId, Digest, Location, OperationKind, Timestamp};
+use swarmlet_core::stacks;
 use swarmlet_core::state::State;
 use swarmlet_proto::blobs::Decoder;
 use swarmlet_proto::bulk;
@@ -56,6 +57,9 @@ impl ImageStore {
                 .await?;
         }
         let (present, mut lost) = (after_sweeps(store, &folder).await?, BTreeSet::new());
+        // The image of a preview must not cost production its backup.
+        let lasting = stacks::without_previews(state);
+        let needed = backups::to_save(&lasting);
         for digest in wanted {
             let place = folder.join(&digest.hex());
             if let Some(&bytes) = present.get(&digest)
@@ -67,11 +71,16 @@ impl ImageStore {
                 sleep(POLL).await;
             }
             let saved = in_time(state, &digest, self.save_one(store, digest, &place, &key)).await;
-            if !saved.map_err(|error| format!("cannot save layer {}: {error}", digest.short()))? {
-                lost.insert(digest);
+            match saved {
+                Ok(true) => {}
+                Ok(false) => lost.extend([digest]),
+                Err(error) if needed.contains(&digest) => {
+                    return Err(format!("cannot save layer {}: {error}", digest.short()).into());
+                }
+                Err(error) => tracing::warn!(%place, %error, "cannot save a layer of a preview"),
             }
         }
-        let (mut used, now) = (backups::in_use(state), self.raft.state());
+        let (mut used, now) = (backups::in_use(&lasting), self.raft.state());
         used.retain(|_, blobs| !blobs.is_disjoint(&lost));
         let was_removed = |it: &Digest| state.blob(it).is_some() && now.blob(it).is_none();
         if let Some((name, _)) = used.iter().find(|(_, blobs)| blobs.iter().any(was_removed)) {
