@@ -225,7 +225,7 @@ impl Node {
     /// The node's phase, for readers.
     pub(crate) fn view(&self) -> Phase {
         let identity = self.identities.identity();
-        Phase::Active(Active {
+        Phase::Active(Box::new(Active {
             node: identity.node.clone(),
             hostname: self.record.settings.node_name(),
             cluster: identity.cluster.clone(),
@@ -241,7 +241,7 @@ impl Node {
             identities: self.identities.clone(),
             agent: self.agent.clone(),
             balancer: self.balancer.clone(),
-        })
+        }))
     }
 
     /// The reply to `init`: this node's identity, and how other nodes join.

@@ -27,7 +27,7 @@ pub(crate) enum Phase {
     /// The machine lacks the address of the node on disk. The text says so, with the remedies.
     Waiting(String),
     /// The daemon runs a node of a cluster.
-    Active(Active),
+    Active(Box<Active>),
     /// The node has left its cluster, and the daemon is about to exit.
     Ending,
 }

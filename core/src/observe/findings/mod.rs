@@ -130,7 +130,8 @@ pub fn all(state: &State, now: Timestamp) -> Vec<Finding> {
     if let Some(notifier) = state.notifier() {
         found.extend(delivery(notifier).into_iter().chain(ping(notifier)));
     }
-    debug_assert!(
+    #[cfg(test)]
+    assert!(
         found
             .iter()
             .all(|finding| finding.level == FindingLevel::Ok || !finding.kind.is_empty()),
