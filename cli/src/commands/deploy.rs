@@ -84,7 +84,11 @@ pub(super) async fn deploy(
     if super::image::stack::warn_of_skipped(&stack, args) {
         (own.commit, own.is_dirty) = Default::default();
     }
-    let expiry = preview::expiry(&stack.name, args.expires, client).await?;
+    let preview = preview::Preview::of(&stack.name, args.expires, client).await?;
+    let expiry = preview.expiry;
+    if preview.renames_builds {
+        super::image::stack::rename_builds(&mut stack, args);
+    }
     let built_by = own.began_at.map(|began_at| StackBuild {
         stack: stack.name.clone(),
         began_at,

@@ -177,7 +177,13 @@ impl Site {
             }
             ["volumes"] => {
                 let schedule = in_time(backup_schedule::inspect(&data.client)).await;
-                ("Volumes", volumes::page(&view, &schedule))
+                let stacks = in_time(data.client.stacks())
+                    .await
+                    .map(|(stacks, _)| stacks);
+                (
+                    "Volumes",
+                    volumes::page(&view, &schedule, stacks.unwrap_or_default()),
+                )
             }
             ["events"] => ("Events", lists::events(&view)),
             ["services", name]

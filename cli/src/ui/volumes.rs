@@ -2,8 +2,8 @@
 
 use anyhow::Result;
 use maud::{Markup, html};
-use swarmlet_core::backup_schedule::marked;
-use swarmlet_core::model::{BackupSchedule, Timestamp, WalStatus};
+use swarmlet_core::backup_schedule::scheduled;
+use swarmlet_core::model::{BackupSchedule, StackInstance, Timestamp, WalStatus};
 use swarmlet_core::state::State;
 
 use super::parts::{View, advice, state, steps, table};
@@ -15,6 +15,7 @@ use crate::values::shown_duration;
 pub(super) fn page(
     view: &View<'_>,
     schedule: &Result<Option<(BackupSchedule, Timestamp)>>,
+    stacks: Vec<StackInstance>,
 ) -> Markup {
     let if_marked = match schedule {
         Ok(Some((schedule, _))) => format!("every {}", shown_duration(schedule.interval)),
@@ -26,7 +27,7 @@ pub(super) fn page(
         .flatten()
         .flat_map(|(schedule, _)| schedule.wal.clone());
     html! {
-        section #volumes { h1 { "Volumes" } (volume_table(view, &if_marked, wal.collect())) }
+        section #volumes { h1 { "Volumes" } (volume_table(view, &if_marked, wal.collect(), stacks)) }
         section #backups {
             h2 { "Scheduled backups" }
             @match schedule {
@@ -42,7 +43,12 @@ pub(super) fn page(
 }
 
 /// `if_marked` is the schedule of a volume with `x-backup`.
-fn volume_table(view: &View<'_>, if_marked: &str, wal: Vec<WalStatus>) -> Markup {
+fn volume_table(
+    view: &View<'_>,
+    if_marked: &str,
+    wal: Vec<WalStatus>,
+    stacks: Vec<StackInstance>,
+) -> Markup {
     let (lists, records) = (&view.data.lists, &view.data.volumes);
     let users = VolumeUsers {
         services: lists.services.clone(),
@@ -59,7 +65,8 @@ fn volume_table(view: &View<'_>, if_marked: &str, wal: Vec<WalStatus>) -> Markup
         lists.services.clone(),
         Vec::new(),
     );
-    let marked = marked(&services.with_volumes(records.volumes().cloned().collect()));
+    let services = services.with_stacks(stacks);
+    let marked = scheduled(&services.with_volumes(records.volumes().cloned().collect()));
     let level = |state: &str| match state {
         "in use" | "unused" | "on several nodes" => Level::Good,
         "backing up" | "restoring" | "moving" | "loading" | "verifying" => Level::Busy,

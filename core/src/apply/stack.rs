@@ -6,8 +6,8 @@ use std::time::Duration;
 use super::{Change, Outcome, Rejection, deployment, service};
 use crate::changed::Changed;
 use crate::model::{
-    CreatedVolume, Expiry, ExpiryChange, NewDeployment, NodeId, ReportedVolume, StackAction,
-    StackInstance, StackPhase, StackStep, Task, Timestamp,
+    CreatedVolume, Expiry, ExpiryChange, NewDeployment, NodeId, Operation, ReportedVolume,
+    StackAction, StackInstance, StackPhase, StackStep, Task, Timestamp,
 };
 use crate::rules::{STACK_INSTANCES, is_in_force};
 use crate::state::State;
@@ -27,20 +27,28 @@ pub(super) fn deploy(
     note_ends(state, change);
     check_deployment(state, &new.stack, new.expiry)?;
     let began_at = new.provenance.began_at;
-    let known = state.stack_named(&new.stack, StackPhase::Running).cloned();
-    let mut stack = known.unwrap_or_else(|| StackInstance {
-        id: new.id.clone(),
-        name: new.stack.clone(),
-        phase: StackPhase::Running,
-        since: match state.services_of(&new.stack).next() {
-            Some(_) => Timestamp(0),
-            None => began_at.unwrap_or(change.at),
-        },
-        ended_at: None,
-        built_until: Timestamp(0),
-        expiry: None,
-        volumes: Vec::new(),
-    });
+    let is_preview = matches!(new.expiry, ExpiryChange::After(_));
+    let suspended = state.stack_named(&new.stack, StackPhase::Removed);
+    let suspended = suspended.filter(|stack| is_preview && stack.expiry.is_some());
+    let known = state.stack_named(&new.stack, StackPhase::Running);
+    let mut stack = known
+        .or(suspended)
+        .cloned()
+        .unwrap_or_else(|| StackInstance {
+            id: new.id.clone(),
+            name: new.stack.clone(),
+            phase: StackPhase::Running,
+            since: match state.services_of(&new.stack).next() {
+                Some(_) => Timestamp(0),
+                None => began_at.unwrap_or(change.at),
+            },
+            ended_at: None,
+            built_until: Timestamp(0),
+            expiry: None,
+            began_as_preview: is_preview,
+            volumes: Vec::new(),
+        });
+    (stack.phase, stack.ended_at) = (StackPhase::Running, None);
     stack.built_until = stack.built_until.max(began_at.unwrap_or_default());
     let lifetime = match new.expiry {
         ExpiryChange::Renew => stack.expiry.map(|expiry| expiry.lifetime),
@@ -99,11 +107,16 @@ pub(super) fn renew(state: &mut State, change: Change, name: &str) {
 
 /// Ends the instances that have no service any more. Their volumes were promised to stay, so they no longer expire.
 pub(super) fn note_ends(state: &mut State, change: Change) {
+    end_empty(state, change, |_| None);
+}
+
+fn end_empty(state: &mut State, change: Change, expiry: fn(&StackInstance) -> Option<Expiry>) {
     let ended = state.stacks().filter(|stack| {
         stack.phase == StackPhase::Running && state.services_of(&stack.name).next().is_none()
     });
     for mut stack in Vec::from_iter(ended.cloned()) {
-        (stack.phase, stack.ended_at, stack.expiry) = (StackPhase::Removed, Some(change.at), None);
+        (stack.phase, stack.ended_at) = (StackPhase::Removed, Some(change.at));
+        stack.expiry = expiry(&stack);
         stack.built_until = change.at;
         state.stacks.insert(stack.id.clone(), Arc::new(stack));
     }
@@ -111,15 +124,26 @@ pub(super) fn note_ends(state: &mut State, change: Change) {
 
 /// Gives restored services the instances that they had in the backup, so that no expiry passes to another stack.
 pub(super) fn restore(state: &mut State, change: Change, saved: &[StackInstance]) {
-    note_ends(state, change);
+    // A preview that is newer than the backup continues with its next deployment.
+    end_empty(state, change, |stack| stack.expiry);
+    let before = state.clone();
     state.stacks.retain(|id, stack| {
         stack.phase != StackPhase::Running || saved.iter().any(|other| other.id == *id)
     });
-    for stack in saved {
-        let present = state.stack(&stack.id);
-        if present.is_none_or(|present| present.phase != StackPhase::Running) {
-            put(state, stack.clone());
+    for mut stack in saved.iter().cloned() {
+        let present = before.stack(&stack.id);
+        if present.is_some_and(|present| present.phase == StackPhase::Running) {
+            continue;
         }
+        // What a user has chosen to keep since the backup stays.
+        let mut named = before.stacks().filter(|other| other.name == stack.name);
+        if named.any(|other| other.expiry.is_none() && !other.is_deleted()) {
+            stack.expiry = None;
+        }
+        if let Some(present) = present {
+            stack.volumes.clone_from(&present.volumes);
+        }
+        put(state, stack);
     }
     note_ends(state, change);
     state.suspend_expiries();
@@ -147,7 +171,10 @@ pub(super) fn step(state: &mut State, change: Change, step: &StackStep) -> Outco
             }
         }
         (StackAction::Delete { opens_routes }, StackPhase::Running) => {
-            stack.built_until = change.at;
+            // A preview's build may be on its way to the next instance. Otherwise it goes after a day.
+            if stack.expiry.is_none() {
+                stack.built_until = change.at;
+            }
             let remove = if *opens_routes {
                 service::remove
             } else {
@@ -196,7 +223,8 @@ pub(super) fn claim_volumes(state: &mut State, task: &Task) {
     let service = state.service(&task.service);
     let own = service.and_then(|service| state.stack_of(service));
     let own = own.map(|stack| stack.id.clone());
-    let (mounts, node) = (task.volume_mounts(node), node.id.clone());
+    let (mut mounts, node) = (task.volume_mounts(node), node.id.clone());
+    mounts.retain(|(name, _)| !name.starts_with(Operation::SCRATCH));
     for (name, mount) in mounts {
         let copy = state.reported_volume(&node, &name);
         let identity = copy.map(|copy| copy.identity.clone());
@@ -260,12 +288,11 @@ pub(super) fn identify_volumes(state: &mut State, node: &NodeId, present: &[Repo
 
 /// Passes the claim on a volume to the copy that a move or a restore has made. Call it before the record changes.
 pub(super) fn follow_volume(state: &mut State, name: &str, node: &NodeId, identity: &str) {
-    let before = state
-        .volume(name)
-        .and_then(|record| record.identity.clone());
-    let is_before = |volume: &CreatedVolume| volume.name == name && volume.identity == before;
+    let Some(record) = state.volume(name).filter(|_| !identity.is_empty()).cloned() else {
+        return;
+    };
     for stack in state.stacks.values_mut() {
-        if before.is_some() && !identity.is_empty() && stack.volumes.iter().any(is_before) {
+        if stack.volumes.iter().any(|own| own.is_recorded_in(&record)) {
             let volume = CreatedVolume {
                 name: name.to_owned(),
                 node: node.clone(),

@@ -118,6 +118,9 @@ pub enum OperationAction {
 }
 
 impl Operation {
+    /// The beginning of the names of the volumes that a loader uses, and that go with it.
+    pub(crate) const SCRATCH: &str = "swarmlet-scratch-";
+
     /// The default of [`max_stop`](Self::max_stop). An hour copies 360 GB at 100 MB/s.
     pub const MAX_STOP: Duration = Duration::from_secs(3600);
 

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use super::id::{DeploymentId, NodeId};
 use super::time::{Timestamp, Version};
+use super::volume::Volume;
 
 /// A stack from its first deployment to its removal. A later stack of the same name is another instance.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -20,8 +21,10 @@ pub struct StackInstance {
     pub ended_at: Option<Timestamp>,
     /// The images of commands that began later are not its own: they are on their way to a deployment.
     pub built_until: Timestamp,
-    /// Present for a preview.
+    /// Present for a preview, also if a restore of the cluster has removed its services.
     pub expiry: Option<Expiry>,
+    /// Whether it began as a preview. Its builds keep their own names when the expiry is lifted.
+    pub began_as_preview: bool,
     /// At most [`MAX_VOLUMES`](Self::MAX_VOLUMES).
     pub volumes: Vec<CreatedVolume>,
 }
@@ -98,6 +101,18 @@ pub struct CreatedVolume {
     pub node: NodeId,
     /// See [`ReportedVolume::identity`](super::ReportedVolume::identity); `None` until the node has reported the copy.
     pub identity: Option<String>,
+}
+
+impl CreatedVolume {
+    /// Whether a record names this copy, or named it until its node lost it.
+    pub(crate) fn is_recorded_in(&self, record: &Volume) -> bool {
+        let is_identified = record.identity.is_some() && !record.is_lost();
+        record.name == self.name
+            && match is_identified {
+                true => record.identity == self.identity,
+                false => record.node == self.node,
+            }
+    }
 }
 
 /// A change of a [`StackInstance`].

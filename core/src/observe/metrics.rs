@@ -13,8 +13,8 @@ use crate::condition::{self, Word};
 use crate::disk_space::FullDisks;
 use crate::findings::{self, Finding, FindingLevel, FindingObject, WHOLE_CLUSTER};
 use crate::model::{Node, NodeId, NodeProblem, Service, Timestamp};
-use crate::selftest;
 use crate::state::State;
+use crate::{selftest, stacks};
 
 /// Names and values of labels.
 pub type Labels = Vec<(String, String)>;
@@ -98,7 +98,8 @@ pub fn findings(daemon: &DaemonFacts, leader: Option<&LeaderFacts<'_>>) -> BTree
     let unlisted = daemon.problems.iter().filter(is_unlisted);
     found.extend(unlisted.map(|known| findings::of_problem(&known.at, &known.problem)));
     let mut series = BTreeMap::new();
-    for labels in found.iter().filter_map(finding_labels) {
+    let state = leader.map(|leader| leader.state);
+    for labels in found.iter().filter_map(|one| finding_labels(one, state)) {
         *series.entry(labels).or_default() += 1;
     }
     series
@@ -121,7 +122,10 @@ pub fn services(leader: &LeaderFacts<'_>) -> Vec<ServiceSeries> {
             _ => condition.counts.desired(),
         };
         ServiceSeries {
-            labels: service_labels(service),
+            labels: labels(
+                &[("service", &service.spec.name)],
+                state.is_in_preview(service),
+            ),
             desired: desired as u64,
             running: condition.counts.running() as u64,
             restarts: service.restarts.total,
@@ -132,7 +136,7 @@ pub fn services(leader: &LeaderFacts<'_>) -> Vec<ServiceSeries> {
 }
 
 /// `None` for what is no finding at the moment.
-fn finding_labels(finding: &Finding) -> Option<Labels> {
+fn finding_labels(finding: &Finding, state: Option<&State>) -> Option<Labels> {
     let severity = match finding.level {
         FindingLevel::Ok => return None,
         // A crash loop is unclear whenever its task runs for a moment. Its alert must not start again each time.
@@ -145,20 +149,37 @@ fn finding_labels(finding: &Finding) -> Option<Labels> {
         .object
         .as_ref()
         .map_or(WHOLE_CLUSTER, FindingObject::name);
-    Some(labels(&[
-        ("kind", &finding.kind),
+    let pairs = [
+        ("kind", finding.kind.as_ref()),
         ("severity", severity),
         ("object", object),
-    ]))
+    ];
+    let about = state.zip(finding.object.as_ref());
+    let is_preview = about.is_some_and(|(state, object)| is_of_preview(state, object));
+    Some(labels(&pairs, is_preview))
 }
 
-fn service_labels(service: &Service) -> Labels {
-    labels(&[("service", &service.spec.name)])
+fn is_of_preview(state: &State, object: &FindingObject) -> bool {
+    match object {
+        FindingObject::Service(name) => {
+            let service = state.service_named(name);
+            service.is_some_and(|service| state.is_in_preview(service))
+        }
+        FindingObject::Volume(name) => stacks::is_volume_of_preview(state, name),
+        FindingObject::Image(name) => {
+            let build = state
+                .image_named(name)
+                .and_then(|image| image.built_by.as_ref());
+            build.is_some_and(|build| build.is_preview)
+        }
+        FindingObject::Node(_) | FindingObject::Certificate(_) => false,
+    }
 }
 
-fn labels(pairs: &[(&str, &str)]) -> Labels {
+fn labels(pairs: &[(&str, &str)], is_preview: bool) -> Labels {
     let owned = |(name, value): &(&str, &str)| ((*name).to_owned(), (*value).to_owned());
-    pairs.iter().map(owned).collect()
+    let preview = is_preview.then_some(&("preview", "true"));
+    pairs.iter().chain(preview).map(owned).collect()
 }
 
 fn of_leader(leader: &LeaderFacts<'_>) -> Vec<Finding> {

@@ -11,8 +11,9 @@ use swarmlet_core::apply::apply;
 use swarmlet_core::command::{Command, NewTask, Proposal};
 use swarmlet_core::metrics::{DaemonFacts, DaemonFault};
 use swarmlet_core::model::{
-    LastBackup, NodeProblem, Problem, ProblemKind, RestartHistory, RestorableRange, ServiceId,
-    TaskId, TaskState, Version, WalStatus,
+    CreatedVolume, DeploymentId, Expiry, LastBackup, NAMESPACE_LABEL, NodeProblem, Problem,
+    ProblemKind, RestartHistory, RestorableRange, ServiceId, StackInstance, StackPhase, TaskId,
+    TaskState, Version, WalProblem, WalStatus,
 };
 use swarmlet_core::{backup_schedule, diagnosis, fixtures};
 use swarmlet_lb::status::{KernelPathStatus, Status, Traffic};
@@ -148,9 +149,11 @@ fn readings() -> Readings {
     }
 }
 
-/// A service with a task, and a volume with a continuous backup.
+/// A preview with a task, and a volume with a continuous backup.
 fn state() -> State {
     let (id, mut spec) = (ServiceId::from_random(1), fixtures::spec("web"));
+    spec.labels
+        .insert(NAMESPACE_LABEL.to_owned(), "pr".to_owned());
     let amount = Resources {
         nano_cpus: 1_000_000_000,
         memory_bytes: 1 << 30,
@@ -201,12 +204,41 @@ fn state() -> State {
             from: Timestamp(0),
             to: Timestamp(0),
         }],
+        shortfall: Some(WalProblem {
+            at: Timestamp(0),
+            reason: String::new(),
+        }),
         ..WalStatus::default()
     });
     let volume = tests::volume("data", Some(LastBackup::default()));
     state
         .with_volumes(vec![volume])
         .with_backup_schedule(Some(schedule))
+        .with_stacks(vec![preview()])
+}
+
+fn preview() -> StackInstance {
+    StackInstance {
+        id: DeploymentId::from_random(1),
+        name: "pr".to_owned(),
+        phase: StackPhase::Running,
+        since: Timestamp(0),
+        ended_at: None,
+        built_until: Timestamp(0),
+        expiry: Some(Expiry {
+            lifetime: Duration::MAX,
+            remaining: Duration::MAX,
+            counted_at: Timestamp(0),
+            renewed: Version(1),
+            is_suspended: false,
+        }),
+        began_as_preview: true,
+        volumes: vec![CreatedVolume {
+            name: "data".to_owned(),
+            node: tests::volume("data", None).node,
+            identity: tests::volume("data", None).identity,
+        }],
+    }
 }
 
 /// Its listener has every optional label.

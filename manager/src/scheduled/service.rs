@@ -251,7 +251,7 @@ impl ScheduleService {
 
     fn shown(&self) -> Response<v1::BackupScheduleResponse> {
         let state = self.0.state();
-        let marked = backup_schedule::marked(&state);
+        let marked = backup_schedule::scheduled(&state);
         let names = state.volumes().map(|volume| volume.name.clone());
         let mut unmarked = Vec::from_iter(names.filter(|name| !marked.contains_key(name)));
         unmarked.retain(|name| !backup_schedule::is_skipped(&state, name));

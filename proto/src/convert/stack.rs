@@ -19,7 +19,7 @@ mirrored!(StackPhase {
 });
 
 record!(StackInstance {
-    id, name, phase, expiry, volumes;
+    id, name, phase, expiry, began_as_preview, volumes;
     since = since_ms, ended_at = ended_at_ms, built_until = built_until_ms
 });
 record!(Expiry {

@@ -12997,6 +12997,8 @@ pub struct StackInstance {
     pub expiry: ::core::option::Option<Expiry>,
     #[prost(message, repeated, tag = "8")]
     pub volumes: ::prost::alloc::vec::Vec<CreatedVolume>,
+    #[prost(bool, tag = "9")]
+    pub began_as_preview: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Expiry {

@@ -30,7 +30,7 @@ pub(super) static MESSAGES: &[&[(u32, Rule)]] = &[
     &[(1, Message(24)), (11, Shown), (12, Shown), (13, Message(99))], // Placement
     &[(1, Hidden), (2, Shown), (3, Hidden)], // Constraint
     &[(1, Shown), (2, Hidden)], // Attachment
-    &[(1, Shown), (2, Hidden), (3, Hidden), (4, Hidden), (5, Labels), (6, Message(27)), (9, Message(31)), (12, Message(36)), (30, Message(41)), (230, Message(149)), (300, Message(30)), (340, Message(99)), (450, Message(35)), (451, Message(35)), (550, Message(28))], // ContainerSpec
+    &[(1, Shown), (2, Hidden), (3, Hidden), (4, Hidden), (5, Labels), (6, Message(27)), (9, Message(31)), (12, Message(36)), (30, Message(41)), (230, Message(153)), (300, Message(30)), (340, Message(99)), (450, Message(35)), (451, Message(35)), (550, Message(28))], // ContainerSpec
     &[(1, Hidden), (2, Hidden), (3, Hidden), (4, Hidden), (5, Shown), (6, Shown), (190, Hidden), (480, Hidden)], // ContainerSettings
     &[(1, Hidden), (2, Hidden), (3, Hidden), (8, Hidden), (11, Message(29))], // EngineOptions
     &[(1, Shown), (2, Shown), (3, Shown), (4, Shown), (5, Shown), (6, Shown), (7, Shown), (8, Hidden), (9, Hidden), (10, Hidden), (11, Hidden), (20, Shown)], // EngineSettings
@@ -38,7 +38,7 @@ pub(super) static MESSAGES: &[&[(u32, Rule)]] = &[
     &[(1, Shown), (2, Name), (3, Hidden), (4, Shown), (550, Message(32))], // Mount
     &[(2, Message(33))], // MountOptions
     &[(1, Shown), (4, Message(34))], // VolumeOptions
-    &[(1, Shown)], // VolumeDriver
+    &[(1, Shown), (2, Driver)], // VolumeDriver
     &[(1, Shown), (2, Shown), (3, Hidden), (4, Shown), (5, Shown), (6, Shown)], // FileReference
     &[(1, Message(38)), (2, Hidden), (3, Message(39)), (4, Message(40)), (5, Message(37))], // HealthCheck
     &[(1, Hidden)], // Exec
@@ -80,13 +80,13 @@ pub(super) static MESSAGES: &[&[(u32, Rule)]] = &[
     &[(1, Shown), (2, Shown), (3, Shown), (4, Shown)], // TaskPort
     &[(1, Shown), (2, Shown), (3, Shown), (4, Shown), (5, Shown), (6, Shown)], // TaskNetwork
     &[(1, Shown), (2, Shown)], // Draining
-    &[(1, Shown), (2, Shown), (3, Shown), (4, Shown)], // RestartHistory
+    &[(1, Shown), (2, Shown), (3, Shown), (4, Shown), (990, Shown)], // RestartHistory
     &[(1, Message(78))], // ListDeploymentsResponse
     &[(1, Message(79)), (2, Values(&Prose))], // DeploymentView
     &[(1, Shown), (2, Shown), (3, Shown), (4, Shown), (5, Shown), (6, Shown), (7, Shown), (8, Message(85)), (9, Shown), (10, Shown), (11, Shown), (12, Message(0)), (14, Message(86)), (15, Shown), (16, Message(0)), (30, Message(80))], // Deployment
     &[(1, Shown), (2, Shown), (3, Shown), (4, Shown)], // Provenance
     &[(1, Message(82)), (3, Shown)], // ListStacksResponse
-    &[(1, Shown), (2, Shown), (3, Shown), (4, Shown), (5, Shown), (6, Shown), (7, Message(83)), (8, Message(84))], // StackInstance
+    &[(1, Shown), (2, Shown), (3, Shown), (4, Shown), (5, Shown), (6, Shown), (7, Message(83)), (8, Message(84)), (9, Shown)], // StackInstance
     &[(1, Shown), (2, Shown), (3, Shown), (4, Shown), (5, Shown)], // Expiry
     &[(1, Shown), (2, Shown), (3, Shown)], // CreatedVolume
     &[(1, Shown), (2, Prose), (3, Shown)], // Failure
@@ -116,7 +116,7 @@ pub(super) static MESSAGES: &[&[(u32, Rule)]] = &[
     &[(1, Message(106)), (2, Shown)], // CutOff
     &[], // SilentProblem
     &[(1, Shown)], // ClockProblem
-    &[(1, Shown), (2, Hidden), (3, Shown), (4, Shown)], // DiskProblem
+    &[(1, Shown), (2, Name), (3, Shown), (4, Shown)], // DiskProblem
     &[(1, Prose)], // EngineProblem
     &[(1, Shown), (2, Shown), (3, Shown)], // DescriptorProblem
     &[], // StateProblem
@@ -142,49 +142,53 @@ pub(super) static MESSAGES: &[&[(u32, Rule)]] = &[
     &[(1, Shown), (2, Shown), (3, Shown), (4, Prose)], // VolumeRemoval
     &[(1, Shown), (2, Shown), (3, Shown), (4, Shown), (5, Shown), (6, Shown), (7, Shown), (8, Shown), (9, Shown), (10, Shown), (11, Shown), (12, Prose), (13, Shown), (180, Shown), (450, Shown), (451, Shown), (490, Shown)], // Operation
     &[(1, Message(138)), (2, Shown), (3, Shown), (4, Shown), (630, Shown), (660, Shown)], // BackupScheduleResponse
-    &[(1, Shown), (2, Shown), (3, Shown), (4, Shown), (5, Shown), (6, Shown), (7, Shown), (8, Message(143)), (9, Message(144)), (10, Shown), (480, Message(142)), (481, Shown), (700, Message(139))], // BackupSchedule
-    &[(1, Shown), (3, Shown), (4, Message(140)), (5, Shown), (6, Message(141)), (7, Message(141)), (8, Message(141)), (9, Shown), (10, Message(141)), (11, Message(19))], // WalStatus
+    &[(1, Shown), (2, Shown), (3, Shown), (4, Shown), (5, Shown), (6, Shown), (7, Shown), (8, Message(147)), (9, Message(148)), (10, Shown), (480, Message(146)), (481, Shown), (482, Message(139)), (630, Message(142)), (700, Message(143))], // BackupSchedule
+    &[(2, Message(140)), (3, Message(140)), (4, Message(141)), (630, Shown)], // DestinationState
+    &[(1, Shown), (2, Shown), (3, Shown), (4, Hidden), (5, Shown)], // LostSet
+    &[(1, Shown), (2, Message(131))], // MissingBackup
+    &[(1, Shown), (2, Shown), (3, Message(131))], // BackupNote
+    &[(1, Shown), (3, Shown), (4, Message(144)), (5, Shown), (6, Message(145)), (7, Message(145)), (8, Message(145)), (9, Shown), (10, Message(145)), (11, Message(19))], // WalStatus
     &[(1, Shown), (2, Shown)], // RestorableRange
     &[(1, Shown), (2, Prose)], // WalProblem
     &[(1, Shown), (2, Shown), (3, Shown)], // BackupTime
     &[(1, Shown), (2, Shown), (3, Shown), (4, Shown)], // GoodBackup
     &[(1, Shown), (2, Shown), (3, Prose)], // BackupFailure
-    &[(1, Message(146)), (2, Prose), (470, Values(&Prose))], // ImageList
-    &[(1, Message(147)), (2, Shown), (3, Shown), (4, Shown), (5, Shown), (6, Shown)], // ListedImage
-    &[(1, Shown), (2, Message(149)), (3, Shown), (4, Shown), (5, Shown), (6, Message(148))], // StoredImage
+    &[(1, Message(150)), (2, Prose), (470, Values(&Prose))], // ImageList
+    &[(1, Message(151)), (2, Shown), (3, Shown), (4, Shown), (5, Shown), (6, Shown)], // ListedImage
+    &[(1, Shown), (2, Message(153)), (3, Shown), (4, Shown), (5, Shown), (6, Message(152))], // StoredImage
     &[(1, Shown), (2, Shown), (970, Shown)], // StackBuild
-    &[(1, Message(150))], // ImageContent
+    &[(1, Message(154))], // ImageContent
     &[(1, Message(99)), (2, Shown), (3, Shown)], // ImageVariant
-    &[(1, Shown), (2, Message(152)), (3, Message(153))], // ReadEventsResponse
+    &[(1, Shown), (2, Message(156)), (3, Message(157))], // ReadEventsResponse
     &[(1, Shown), (2, Shown)], // MissingEvents
     &[(1, Shown), (2, Shown), (3, Shown), (4, Shown), (5, Shown), (6, Shown), (7, Shown), (8, Shown), (9, Details), (10, Prose)], // Event
-    &[(1, Message(155))], // ListFindingsResponse
+    &[(1, Message(159))], // ListFindingsResponse
     &[(1, Shown), (2, Shown), (3, Prose), (4, Prose), (5, Shown), (6, Shown), (7, Prose), (9, Shown), (10, Shown)], // Finding
     &[(1, Shown), (2, Prose), (3, Shown), (4, Shown)], // NotifierStatus
-    &[(1, Message(159)), (2, Message(160)), (3, Prose), (4, Message(158))], // ReadLogsResponse
+    &[(1, Message(163)), (2, Message(164)), (3, Prose), (4, Message(162))], // ReadLogsResponse
     &[(1, Shown)], // LogHeader
     &[(1, Shown), (2, Shown), (3, Shown), (4, Shown), (5, Shown), (6, Shown), (300, Shown)], // LogSource
-    &[(1, Message(161))], // LogLines
+    &[(1, Message(165))], // LogLines
     &[(1, Shown), (2, Shown), (3, Shown), (4, Shown)], // LogLine
-    &[(1, Message(163)), (2, Values(&Message(165))), (3, Values(&Message(165))), (4, Shown)], // ReadUsageResponse
+    &[(1, Message(167)), (2, Values(&Message(169))), (3, Values(&Message(169))), (4, Shown)], // ReadUsageResponse
     &[(1, Shown), (2, Shown), (3, Shown), (490, Shown)], // TaskCpu
-    &[(1, Shown), (2, Message(165)), (3, Values(&Shown))], // ReadHistoryResponse
+    &[(1, Shown), (2, Message(169)), (3, Values(&Shown))], // ReadHistoryResponse
     &[(1, Shown), (2, Shown), (3, Shown), (4, Shown), (5, Shown), (6, Shown), (7, Shown), (8, Shown)], // UsagePoint
 ];
 
 /// The message with which an RPC answers.
 pub(super) static ANSWERS: &[(&str, usize)] = &[
-    ("Logs/ReadLogs", 157),
+    ("Logs/ReadLogs", 161),
     ("BackupSchedules/ConfigureBackups", 137),
     ("BackupSchedules/InspectBackups", 137),
     ("LocalBalancer/BalancerStatus", 118),
     ("Local/Info", 87),
-    ("Events/ReadEvents", 151),
-    ("Notifications/SetNotifyUrl", 156),
-    ("Notifications/TestNotifier", 156),
-    ("Notifications/InspectNotifier", 156),
-    ("Notifications/SetPingUrl", 156),
-    ("Notifications/ListFindings", 154),
+    ("Events/ReadEvents", 155),
+    ("Notifications/SetNotifyUrl", 160),
+    ("Notifications/TestNotifier", 160),
+    ("Notifications/InspectNotifier", 160),
+    ("Notifications/SetPingUrl", 160),
+    ("Notifications/ListFindings", 158),
     ("Control/InspectCluster", 89),
     ("Control/ListNodes", 93),
     ("Control/ListServices", 45),
@@ -195,7 +199,7 @@ pub(super) static ANSWERS: &[(&str, usize)] = &[
     ("Control/ListVolumes", 128),
     ("Control/ListCertificates", 126),
     ("Control/ListTasks", 67),
-    ("Images/ListImages", 145),
-    ("Usage/ReadUsage", 162),
-    ("Usage/ReadHistory", 164),
+    ("Images/ListImages", 149),
+    ("Usage/ReadUsage", 166),
+    ("Usage/ReadHistory", 168),
 ];

@@ -15,39 +15,56 @@ const PATIENCE: Duration = Duration::from_secs(300);
 
 const LOOK: Duration = Duration::from_millis(300);
 
-/// What the deployment asks for. The lifetime of a preview is repeated: if it expires during the build, the new stack must
-/// not become a permanent one.
-///
-/// # Errors
-/// The stack cannot get an expiry.
-pub(super) async fn expiry(
-    stack: &str,
-    given: Option<ExpiryChange>,
-    client: &Client,
-) -> Result<ExpiryChange> {
-    match given {
-        Some(expiry @ ExpiryChange::After(_)) => {
-            let request = v1::ListStacksRequest {
-                name: Some(stack.to_owned()),
-                checks_expiry: true,
-            };
-            match repeat(async || call(client.control().list_stacks(request.clone())).await).await {
-                Err(ClientError::Unsupported(_)) => bail!(
-                    "--expires needs swarmlet 0.6 on every node, so nothing was deployed: upgrade the cluster"
-                ),
-                checked => checked?,
-            };
-            Ok(expiry)
+/// What a deployment does because its stack is a preview, or was one.
+#[derive(Clone, Copy)]
+pub(super) struct Preview {
+    /// The lifetime of a preview is repeated: if it expires during the build, the new stack must not become a permanent one.
+    pub(super) expiry: ExpiryChange,
+    /// Whether its builds are named after their services, so that they move no tag of another stack.
+    pub(super) renames_builds: bool,
+}
+
+impl Preview {
+    /// # Errors
+    /// The stack cannot get the expiry.
+    pub(super) async fn of(
+        stack: &str,
+        given: Option<ExpiryChange>,
+        client: &Client,
+    ) -> Result<Self> {
+        if let Some(expiry @ ExpiryChange::After(_)) = given {
+            check_expiry(stack, client).await?;
+            return Ok(Self {
+                expiry,
+                renames_builds: true,
+            });
         }
-        Some(expiry) => Ok(expiry),
-        None => {
-            let known = repeat(async || client.stack(stack).await).await?.instance;
-            let running = known.filter(|stack| stack.phase == StackPhase::Running);
-            let expiry = running.and_then(|stack| stack.expiry);
-            Ok(expiry.map_or(ExpiryChange::Renew, |expiry| {
-                ExpiryChange::After(expiry.lifetime)
-            }))
-        }
+        let known = repeat(async || client.stack(stack).await).await?.instance;
+        let known = known.filter(|stack| {
+            stack.phase == StackPhase::Running || (stack.expiry.is_some() && !stack.is_deleted())
+        });
+        let lifetime = known
+            .as_ref()
+            .and_then(|stack| Some(stack.expiry?.lifetime));
+        Ok(Self {
+            expiry: given
+                .or(lifetime.map(ExpiryChange::After))
+                .unwrap_or_default(),
+            renames_builds: known.is_some_and(|stack| stack.began_as_preview),
+        })
+    }
+}
+
+async fn check_expiry(stack: &str, client: &Client) -> Result<()> {
+    let request = v1::ListStacksRequest {
+        name: Some(stack.to_owned()),
+        checks_expiry: true,
+    };
+    match repeat(async || call(client.control().list_stacks(request.clone())).await).await {
+        Err(ClientError::Unsupported(_)) => bail!(
+            "--expires needs swarmlet 0.6 on every node, so nothing was deployed: upgrade the cluster"
+        ),
+        checked => Ok(checked.map(drop)?),
     }
 }
 

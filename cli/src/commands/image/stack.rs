@@ -49,9 +49,6 @@ pub(crate) async fn build(
     {
         return Ok(BTreeSet::new());
     }
-    if built_by.is_some_and(|build| build.is_preview) {
-        stack.rename_builds(is_asked);
-    }
     let nodes: Vec<Node> = client.nodes_by_id().await?.into_values().collect();
     let parts = parts(stack);
     let wanted = wanted(&parts, &is_asked, &nodes)?;
@@ -67,6 +64,17 @@ pub(crate) async fn build(
         }
     }
     Ok(references.into_iter().collect())
+}
+
+/// Names the images that this command builds after their services.
+pub(crate) fn rename_builds(stack: &mut Stack, args: &StackDeployArgs) {
+    let is_asked = |build: &Build| build.always || args.builds.build;
+    if stack
+        .parts()
+        .any(|part| part.build.as_ref().is_some_and(is_asked))
+    {
+        stack.rename_builds(is_asked);
+    }
 }
 
 /// Warns of each image that has `build`, but is not built. Returns whether there is one: its code may be older than this

@@ -149,6 +149,12 @@ pub fn marked(state: &State) -> BTreeMap<String, BackupMethod> {
     marked_by(state, state.services())
 }
 
+/// The [`marked`] volumes that get scheduled backups.
+#[must_use]
+pub fn scheduled(state: &State) -> BTreeMap<String, BackupMethod> {
+    marked_by(state, scheduling(state))
+}
+
 /// The services whose marks schedule backups. Those of a preview only say how a command backs a volume up.
 pub(crate) fn scheduling(state: &State) -> impl Iterator<Item = &Service> {
     let services = state.services();
@@ -189,7 +195,7 @@ fn marked_by<'a>(
 /// The backups of the next set, by name. The members of a service with a primary share one.
 #[must_use]
 pub fn planned(state: &State) -> BTreeMap<String, BackupMethod> {
-    let marked = marked_by(state, scheduling(state)).into_iter();
+    let marked = scheduled(state).into_iter();
     marked
         .map(|(name, method)| (backup_name(state, &name), method))
         .collect()

@@ -256,7 +256,7 @@ impl Loader {
 /// The scratch volumes of a loader have this name and a number. Number 0 stands in for the volume of the operation.
 #[must_use]
 pub fn scratch_prefix(operation: &OperationId, node: &str) -> String {
-    format!("swarmlet-scratch-{}-{node}-", operation.short())
+    format!("{}{}-{node}-", Operation::SCRATCH, operation.short())
 }
 
 /// The command that repeats a restore or a verification with one more flag. A client puts its user's words in its place.

@@ -30,6 +30,7 @@
 //! | the leader changes, or all managers are off | the expiry is later |
 //! | the cluster is restored, or continues with one manager | each expiry waits for the next deployment |
 //! | a node is down | it deletes its copies when it returns, also one that it had not reported yet |
+//! | … and the name was deployed again | the new tasks of that node wait for this |
 //! | its host was removed, and joins again | the same, for [`AWAITS_HOSTS`] |
 //! | a host answers, but its daemon does not | a single writer may still run there, so the deletion waits |
 //! | a backup or a move of a volume runs | the deletion waits |
@@ -49,7 +50,7 @@ use crate::apply::{Rejection, check_deployment};
 use crate::command::Command;
 use crate::model::{
     CreatedVolume, DeploymentId, ExpiryChange, Service, StackAction, StackBuild, StackInstance,
-    StackPhase, StackStep, Timestamp, is_of,
+    StackPhase, StackStep, Task, Timestamp, is_of,
 };
 use crate::state::State;
 use crate::{data::teardown, guards, volumes};
@@ -143,6 +144,8 @@ fn tear_down(state: &State, stack: &StackInstance, now: Timestamp) -> Vec<Comman
     commands.extend(unneeded.removals(state, now));
     if commands.is_empty() {
         commands.extend(match stack.phase {
+            // Afterwards, a record would count as a user's choice.
+            StackPhase::Deleting if !unneeded.records.is_empty() => None,
             StackPhase::Deleting => Some(step(stack, StackAction::Finish)),
             _ => forget(state, stack, now),
         });
@@ -187,13 +190,30 @@ fn step(stack: &StackInstance, action: StackAction) -> Command {
     })
 }
 
+/// Why a task of a global service must wait: its node has yet to delete the copy of an earlier stack. The task would get the
+/// old files, or lose its new ones.
+pub(crate) fn obstacle(state: &State, task: &Task) -> Option<String> {
+    let node = state.node(task.home.as_ref()?)?;
+    let removals = &state.node_volumes(&node.id)?.removals;
+    let deleted = || state.stacks().filter(|stack| stack.is_deleted());
+    let doomed = removals.iter().filter(|removal| {
+        let mut claims = deleted().flat_map(|stack| &stack.volumes);
+        claims.any(|claim| claim.identity.as_ref() == Some(&removal.identity))
+    });
+    let is_mounted = |name: &&String| task.volume_mounts(node).iter().any(|(own, _)| own == *name);
+    let name = doomed.map(|removal| &removal.name).find(is_mounted)?;
+    Some(format!(
+        "the node is removing volume {name} of an earlier stack"
+    ))
+}
+
 /// Whether a preview has created a volume of this name.
 #[must_use]
 pub fn is_volume_of_preview(state: &State, name: &str) -> bool {
-    let recorded = state.volume(name).map(|record| &record.identity);
+    let record = state.volume(name);
     let previews = state.stacks().filter(|stack| stack.expiry.is_some());
     previews.flat_map(|stack| &stack.volumes).any(|volume| {
-        volume.name == name && recorded.is_none_or(|identity| *identity == volume.identity)
+        volume.name == name && record.is_none_or(|record| volume.is_recorded_in(record))
     })
 }
 

@@ -6,8 +6,8 @@ use super::inventory::{ObjectKind, StackObject};
 use crate::data::teardown::{self, Remains};
 use crate::images::plain_name;
 use crate::model::{
-    CreatedVolume, MountKind, Node, Part, Placeholder, ServiceSpec, StackChange, StackInstance,
-    StackPhase, StoredFile, Timestamp, Volume, is_of, template,
+    MountKind, Node, Part, Placeholder, ServiceSpec, StackChange, StackInstance, StackPhase,
+    StoredFile, Timestamp, is_of, template,
 };
 use crate::rules::file;
 use crate::state::State;
@@ -26,9 +26,12 @@ pub(super) fn owned<'a>(state: &'a State, stack: &StackInstance) -> Remains<'a> 
             build.stack == stack.name && (stack.since..=stack.built_until).contains(&build.began_at)
         })
     });
-    let records = state
-        .volumes()
-        .filter(|record| stack.volumes.iter().any(|volume| names(record, volume)));
+    let records = state.volumes().filter(|record| {
+        stack
+            .volumes
+            .iter()
+            .any(|volume| volume.is_recorded_in(record))
+    });
     let identities = stack.volumes.iter();
     let identities = BTreeSet::from_iter(
         identities.filter_map(|volume| Some((&volume.name, volume.identity.as_ref()?))),
@@ -42,12 +45,6 @@ pub(super) fn owned<'a>(state: &'a State, stack: &StackInstance) -> Remains<'a> 
             .filter(|(_, copy)| identities.contains(&(&copy.name, &copy.identity)))
             .collect(),
     }
-}
-
-fn names(record: &Volume, volume: &CreatedVolume) -> bool {
-    record.name == volume.name
-        && record.identity == volume.identity
-        && (volume.identity.is_some() || record.node == volume.node)
 }
 
 /// Splits the objects of an instance whose services are removed: those to remove, and those to keep, each with a service

@@ -25,7 +25,7 @@ struct Cluster {
     random: Random,
     /// The identities of volumes, by node and name.
     disks: BTreeMap<(u8, String), String>,
-    /// This node reports nothing.
+    /// This node reports and removes no volume.
     silent: Option<u8>,
 }
 
@@ -236,6 +236,7 @@ impl Cluster {
             }
         }
         let list = state.node_volumes(&node.id).into_iter();
+        let list = list.filter(|_| self.silent != Some(number));
         for removal in list.flat_map(|list| list.pending_removals()) {
             self.disks.retain(|(holder, name), identity| {
                 (*holder, name, &*identity) != (number, &removal.name, &removal.identity)
@@ -499,7 +500,8 @@ fn a_node_that_returns_deletes_the_old_copy_and_the_new_instance_keeps_its_own()
         let refusal = cluster.start("pr", PREVIEW, |_| {});
         assert_eq!(refusal, Err(Rejection::StackBeingDeleted("pr".to_owned())));
         cluster.wait(HOUR);
-        assert_eq!(cluster.objects("pr"), ["pr_data@n2"]);
+        // The image is that of the refused deployment.
+        assert_eq!(cluster.objects("pr"), ["pr_db:latest", "pr_data@n2"]);
 
         cluster.deploy("pr", PREVIEW, |spec| {
             spec.task.placement.constraints.clear()
@@ -618,4 +620,119 @@ fn the_image_of_a_preview_that_was_never_deployed_goes_after_a_day() {
     cluster.wait(HOUR);
     cluster.wait(HOUR);
     assert_eq!(cluster.objects(""), ["shop_db:latest"]);
+}
+
+#[test]
+fn a_new_task_waits_until_its_node_has_deleted_the_copy_of_the_earlier_instance() {
+    for mode in [
+        ServiceMode::Global {},
+        ServiceMode::Replicated { replicas: 1 },
+    ] {
+        let mut cluster = Cluster::new();
+        cluster.deploy("pr", PREVIEW, |spec| spec.mode = mode);
+        cluster.world.node_is(2, NodeState::Down);
+        cluster.delete("pr");
+        cluster.silent = Some(2);
+        cluster.world.node_is(2, NodeState::Ready);
+        let old = cluster.disks.clone();
+        cluster.deploy("pr", PREVIEW, |spec| spec.mode = mode);
+        assert_eq!(
+            cluster.world.state.tasks_on(&node_id(2)).count(),
+            0,
+            "{mode:?}"
+        );
+        cluster.silent = None;
+        cluster.run(20);
+        assert!(
+            cluster.disks.keys().eq(old.keys()) && cluster.disks != old,
+            "{mode:?}"
+        );
+        cluster.delete("pr");
+        assert_eq!(cluster.objects("pr"), NOTHING, "{mode:?}");
+    }
+}
+
+#[test]
+fn a_restore_does_not_bring_back_an_expiry_that_a_user_has_ended() {
+    for is_deployed_again in [false, true] {
+        let mut cluster = with_preview();
+        let backup = cluster.world.state.clone();
+        cluster.remove_services("pr");
+        if is_deployed_again {
+            cluster.deploy("pr", ExpiryChange::Renew, |_| {});
+        }
+        return_to(&mut cluster, &backup);
+        cluster.deploy("pr", ExpiryChange::Renew, |_| {});
+        cluster.wait(HOUR * 2);
+        assert_eq!(cluster.objects("pr"), WHOLE);
+    }
+}
+
+#[test]
+fn a_preview_that_is_newer_than_the_backup_continues_with_its_next_deployment() {
+    let mut cluster = Cluster::new();
+    let backup = cluster.world.state.clone();
+    cluster.deploy("pr", PREVIEW, |_| {});
+    return_to(&mut cluster, &backup);
+    cluster.wait(HOUR * 2);
+    assert!(cluster.objects("pr").contains(&"pr_data@n2".to_owned()));
+    cluster.deploy("pr", PREVIEW, |_| {});
+    cluster.wait(HOUR);
+    assert_eq!(cluster.objects("pr"), NOTHING);
+}
+
+#[test]
+fn the_record_of_a_volume_that_its_node_has_lost_goes_too() {
+    let mut cluster = with_preview();
+    let record = cluster.world.state.volumes.get_mut("pr_data").unwrap();
+    std::sync::Arc::make_mut(record).identity = Some(crate::model::Volume::LOST.to_owned());
+    cluster.delete("pr");
+    assert_eq!(cluster.objects("pr"), NOTHING);
+}
+
+#[test]
+fn a_deletion_leaves_the_image_of_a_deployment_that_is_on_its_way() {
+    let mut cluster = with_preview();
+    cluster.build("pr");
+    cluster.run(1);
+    cluster.delete("pr");
+    assert_eq!(cluster.objects("pr"), ["pr_db:latest"]);
+}
+
+#[test]
+fn the_mark_of_a_preview_does_not_hide_that_production_has_no_backup() {
+    let mut cluster = Cluster::new();
+    cluster.deploy("shop", ExpiryChange::Renew, |_| {});
+    cluster.deploy("pr", PREVIEW, |spec| {
+        mounting("shop_data", true)(spec);
+        let mark = format!("{BACKUP_LABEL}shop_data");
+        spec.labels.insert(mark, "files".to_owned());
+    });
+    assert!(backup_schedule::scheduled(&cluster.world.state).is_empty());
+    assert!(backup_schedule::marked(&cluster.world.state).contains_key("shop_data"));
+}
+
+#[test]
+fn only_the_series_of_previews_have_their_label() {
+    let mut cluster = with_preview();
+    cluster.deploy("shop", ExpiryChange::Renew, |_| {});
+    cluster.world.node_is(2, NodeState::Down);
+    cluster.wait(HOUR / 4);
+    let leader = crate::metrics::LeaderFacts {
+        state: &cluster.world.state,
+        now: cluster.world.now,
+        full_disks: None,
+        unreachable_voters: Default::default(),
+    };
+    let findings = crate::metrics::findings(&Default::default(), Some(&leader));
+    let services = crate::metrics::services(&leader).into_iter();
+    let all = findings.into_keys().chain(services.map(|one| one.labels));
+    let mut labelled = 0;
+    for labels in all {
+        let has_label = labels.contains(&("preview".to_owned(), "true".to_owned()));
+        let is_of_preview = labels.iter().any(|(_, value)| value.starts_with("pr_"));
+        assert_eq!(has_label, is_of_preview, "{labels:?}");
+        labelled += u32::from(has_label);
+    }
+    assert!(labelled >= 2);
 }

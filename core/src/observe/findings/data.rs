@@ -294,7 +294,7 @@ fn failing(schedule: &BackupSchedule) -> Option<Finding> {
 }
 
 fn unmarked(state: &State, in_use: &BTreeSet<String>) -> Option<Finding> {
-    let marked = backup_schedule::marked(state);
+    let marked = backup_schedule::scheduled(state);
     let names = state.volumes().map(|volume| volume.name.as_str());
     let names = names.filter(|name| in_use.contains(*name) && !marked.contains_key(*name));
     let names = Vec::from_iter(names.filter(|name| !backup_schedule::is_skipped(state, name)));

@@ -188,11 +188,18 @@ pub(crate) fn stack() -> impl Strategy<Value = StackInstance> {
         text(),
         phase,
         times,
-        option::of(expiry),
+        (option::of(expiry), any::<bool>()),
         vec(volume, 0..3),
     )
         .prop_map(
-            |(id, name, phase, (since, ended_at, built_until), expiry, volumes)| StackInstance {
+            |(
+                id,
+                name,
+                phase,
+                (since, ended_at, built_until),
+                (expiry, began_as_preview),
+                volumes,
+            )| StackInstance {
                 id,
                 name,
                 phase,
@@ -200,6 +207,7 @@ pub(crate) fn stack() -> impl Strategy<Value = StackInstance> {
                 ended_at,
                 built_until,
                 expiry,
+                began_as_preview,
                 volumes,
             },
         )
