@@ -68,7 +68,7 @@ mod tests {
             "-1h",
             "366d",
             "500ms",
-            "1w",
+            "1x",
             "99999999999d",
         ] {
             assert!(lifetime(text).is_err(), "{text}");

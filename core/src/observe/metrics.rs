@@ -13,8 +13,8 @@ use crate::condition::{self, Word};
 use crate::disk_space::FullDisks;
 use crate::findings::{self, Finding, FindingLevel, FindingObject, WHOLE_CLUSTER};
 use crate::model::{Node, NodeId, NodeProblem, Service, Timestamp};
+use crate::selftest;
 use crate::state::State;
-use crate::{selftest, stacks};
 
 /// Names and values of labels.
 pub type Labels = Vec<(String, String)>;
@@ -165,7 +165,7 @@ fn is_of_preview(state: &State, object: &FindingObject) -> bool {
             let service = state.service_named(name);
             service.is_some_and(|service| state.is_in_preview(service))
         }
-        FindingObject::Volume(name) => stacks::is_volume_of_preview(state, name),
+        FindingObject::Volume(name) => state.is_volume_of_preview(name),
         FindingObject::Image(name) => {
             let build = state
                 .image_named(name)

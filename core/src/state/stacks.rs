@@ -53,6 +53,16 @@ impl State {
             .is_some_and(|stack| stack.expiry.is_some())
     }
 
+    /// Whether a preview has created the volume of this name.
+    #[must_use]
+    pub fn is_volume_of_preview(&self, name: &str) -> bool {
+        let record = self.volume(name);
+        let previews = self.stacks().filter(|stack| stack.expiry.is_some());
+        previews.flat_map(|stack| &stack.volumes).any(|volume| {
+            volume.name == name && record.is_none_or(|record| volume.is_recorded_in(record))
+        })
+    }
+
     /// Stops the count of each preview until its next deployment.
     pub(crate) fn suspend_expiries(&mut self) {
         for stack in self.stacks.values_mut().map(Arc::make_mut) {

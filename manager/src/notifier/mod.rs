@@ -84,7 +84,7 @@ pub(crate) async fn failed(raft: &Raft, kind: OperationKind, what: &str, reason:
     tracing::error!(what, reason, "a {kind} has failed");
     let state = raft.state();
     let mut words = what.split(' ');
-    if words.any(|name| swarmlet_core::stacks::is_volume_of_preview(&state, name)) {
+    if words.any(|name| state.is_volume_of_preview(name)) {
         return;
     }
     let note =

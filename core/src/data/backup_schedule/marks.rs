@@ -21,7 +21,7 @@ const POSTGRES_IMAGES: [&str; 4] = [
 /// Whether a service says that a volume needs no backup, or a preview has created it.
 #[must_use]
 pub fn is_skipped(state: &State, name: &str) -> bool {
-    crate::stacks::is_volume_of_preview(state, name)
+    state.is_volume_of_preview(name)
         || super::scheduling(state).any(|service| {
             let mut sources = service.spec.skipped_sources();
             sources.any(|source| is_named(service, source, name))

@@ -30,6 +30,7 @@
 mod backups;
 mod nodes;
 mod restores;
+mod stack_removal;
 pub(crate) mod stacks;
 #[cfg(test)]
 mod tests;
@@ -165,8 +166,8 @@ pub fn assess(state: &State, request: Request<'_>) -> Result<Vec<Loss>, Refusal>
                 .map(|()| Vec::new())
         }
         Request::RemoveServices(names) => Ok(remove_services(state, names)),
-        Request::RemoveStack(name) => Ok(crate::stacks::left_behind(state, name)),
-        Request::DeleteStack(name) => Ok(crate::stacks::deletion_losses(state, name)),
+        Request::RemoveStack(name) => Ok(stack_removal::left_behind(state, name)),
+        Request::DeleteStack(name) => Ok(stack_removal::deletion_losses(state, name)),
         Request::RemoveBackupSet(sets, set) => backups::remove_set(state, sets, set),
         Request::ChangeNodes(names, action) => nodes::assess(state, names, action),
         Request::GiveUpVolume(name) => {

@@ -39,7 +39,7 @@
 
 mod expiry;
 mod inventory;
-mod needs;
+pub(crate) mod needs;
 #[cfg(test)]
 mod tests;
 
@@ -50,14 +50,14 @@ use crate::apply::{Rejection, check_deployment};
 use crate::command::Command;
 use crate::model::{
     CreatedVolume, DeploymentId, ExpiryChange, Service, StackAction, StackBuild, StackInstance,
-    StackPhase, StackStep, Task, Timestamp, is_of,
+    StackPhase, StackStep, Timestamp, is_of,
 };
 use crate::state::State;
 use crate::{data::teardown, guards, volumes};
 
 pub use expiry::Countdown;
 pub use inventory::{ObjectKind, StackObject, remaining};
-pub(crate) use inventory::{deletion_losses, left_behind};
+pub(crate) use inventory::{after_deletion_began, named};
 
 /// How long after a stack's end a removed node may join again, and still gets its copies deleted.
 pub const AWAITS_HOSTS: Duration = Duration::from_secs(30 * 24 * 3600);
@@ -190,33 +190,6 @@ fn step(stack: &StackInstance, action: StackAction) -> Command {
     })
 }
 
-/// Why a task of a global service must wait: its node has yet to delete the copy of an earlier stack. The task would get the
-/// old files, or lose its new ones.
-pub(crate) fn obstacle(state: &State, task: &Task) -> Option<String> {
-    let node = state.node(task.home.as_ref()?)?;
-    let removals = &state.node_volumes(&node.id)?.removals;
-    let deleted = || state.stacks().filter(|stack| stack.is_deleted());
-    let doomed = removals.iter().filter(|removal| {
-        let mut claims = deleted().flat_map(|stack| &stack.volumes);
-        claims.any(|claim| claim.identity.as_ref() == Some(&removal.identity))
-    });
-    let is_mounted = |name: &&String| task.volume_mounts(node).iter().any(|(own, _)| own == *name);
-    let name = doomed.map(|removal| &removal.name).find(is_mounted)?;
-    Some(format!(
-        "the node is removing volume {name} of an earlier stack"
-    ))
-}
-
-/// Whether a preview has created a volume of this name.
-#[must_use]
-pub fn is_volume_of_preview(state: &State, name: &str) -> bool {
-    let record = state.volume(name);
-    let previews = state.stacks().filter(|stack| stack.expiry.is_some());
-    previews.flat_map(|stack| &stack.volumes).any(|volume| {
-        volume.name == name && record.is_none_or(|record| volume.is_recorded_in(record))
-    })
-}
-
 /// The state without the services, deployments and volumes of previews.
 #[must_use]
 pub fn without_previews(state: &State) -> Cow<'_, State> {
@@ -226,7 +199,7 @@ pub fn without_previews(state: &State) -> Cow<'_, State> {
     let mut rest = teardown::without(
         state,
         |service| state.is_in_preview(service),
-        |name| is_volume_of_preview(state, name),
+        |name| state.is_volume_of_preview(name),
     );
     rest.deployments.retain(|_, deployment| {
         let stack = state.stack_named(&deployment.stack, StackPhase::Running);

@@ -13,7 +13,7 @@ use crate::rules::file;
 use crate::state::State;
 
 /// The objects of an instance that still exist.
-pub(super) fn owned<'a>(state: &'a State, stack: &StackInstance) -> Remains<'a> {
+pub(crate) fn owned<'a>(state: &'a State, stack: &StackInstance) -> Remains<'a> {
     let is_during = |at: Timestamp| stack.since <= at && stack.ended_at.is_none_or(|end| at <= end);
     let networks = state.networks().filter(|network| {
         is_of(&network.spec.labels, &stack.name) && is_during(network.created_at)
@@ -49,7 +49,7 @@ pub(super) fn owned<'a>(state: &'a State, stack: &StackInstance) -> Remains<'a> 
 
 /// Splits the objects of an instance whose services are removed: those to remove, and those to keep, each with a service
 /// that needs it.
-pub(super) fn split<'a>(
+pub(crate) fn split<'a>(
     state: &'a State,
     stack: &StackInstance,
 ) -> (Remains<'a>, Vec<(StackObject, String)>) {
@@ -96,7 +96,7 @@ pub(super) fn split<'a>(
 }
 
 /// Every specification that runs, or can run again without a new deployment.
-pub(super) fn kept_specs(state: &State) -> impl Iterator<Item = &ServiceSpec> {
+pub(crate) fn kept_specs(state: &State) -> impl Iterator<Item = &ServiceSpec> {
     let services = state.services().filter(|service| !service.removing);
     let services =
         services.flat_map(|service| [Some(&service.spec), service.previous_spec.as_deref()]);
@@ -141,7 +141,7 @@ pub(super) fn mounts(state: &State, spec: &ServiceSpec, name: &str) -> bool {
     all.any(|mount| mount.kind == MountKind::Volume && gives_name(state, spec, &mount.source, name))
 }
 
-pub(super) fn gives_name(state: &State, spec: &ServiceSpec, source: &str, name: &str) -> bool {
+pub(crate) fn gives_name(state: &State, spec: &ServiceSpec, source: &str, name: &str) -> bool {
     if !source.contains("{{") {
         return source == name;
     }

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::model::{Availability, Node, NodeId, NodeState};
+use crate::model::{Availability, Node, NodeId, NodeState, Task};
 use crate::state::State;
 use crate::volumes::{self, Presence, is_replicated};
 
@@ -78,6 +78,23 @@ impl<'a> Homes<'a> {
             self.0.entry(name.clone()).or_insert(node);
         }
     }
+}
+
+/// Why a task of a global service must wait: its node has yet to delete the copy of an earlier stack. The task would get the
+/// old files, or lose its new ones.
+pub(super) fn earlier_copy(state: &State, task: &Task) -> Option<String> {
+    let node = state.node(task.home.as_ref()?)?;
+    let removals = &state.node_volumes(&node.id)?.removals;
+    let deleted = || state.stacks().filter(|stack| stack.is_deleted());
+    let doomed = removals.iter().filter(|removal| {
+        let mut claims = deleted().flat_map(|stack| &stack.volumes);
+        claims.any(|claim| claim.identity.as_ref() == Some(&removal.identity))
+    });
+    let is_mounted = |name: &&String| task.volume_mounts(node).iter().any(|(own, _)| own == *name);
+    let name = doomed.map(|removal| &removal.name).find(is_mounted)?;
+    Some(format!(
+        "the node is removing volume {name} of an earlier stack"
+    ))
 }
 
 /// Checks the node of a plain volume against the reports, or finds it there.

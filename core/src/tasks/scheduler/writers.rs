@@ -20,7 +20,6 @@ use crate::decision::{Decision, Effect};
 use crate::model::released_texts::HAS_LEFT;
 use crate::model::{Node, NodeState, Service, Task, TaskState};
 use crate::rules::sole_writer;
-use crate::stacks;
 use crate::state::State;
 
 /// Returns the tasks of a group that may be placed, and records why the others wait.
@@ -37,7 +36,7 @@ pub(super) fn admit<'a>(
     tasks.retain(|task| {
         let reason = earlier.iter().find_map(|writer| writer.blocks(state, task));
         let reason = reason.or_else(|| sole_writer::obstacle(state, task));
-        let Some(reason) = reason.or_else(|| stacks::obstacle(state, task)) else {
+        let Some(reason) = reason.or_else(|| super::volumes::earlier_copy(state, task)) else {
             return true;
         };
         decisions.extend(wait(task, reason, Effect::HeldBack));
