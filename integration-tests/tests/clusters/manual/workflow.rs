@@ -107,11 +107,7 @@ fn the_workflow_deploys_production_and_previews() -> Result<()> {
             .step("Remove the preview")?
             .contains("Volume   pr-42_data  removed from")
     );
-    ensure!(
-        workflow
-            .step("Remove the preview")?
-            .contains("does not exist")
-    );
+    ensure!(!workflow.step("Remove the preview")?.contains("pr-42_"));
     let lists = "for kind in service network volume image; do swarmlet $kind ls; done";
     ensure!(!workflow.run(lists)?.contains("pr-4"));
     workflow.step("Deploy production")?;
