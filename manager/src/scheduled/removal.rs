@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use swarmlet_aws::store::Store;
-use swarmlet_core::backup_sets::{parse_time, set_location, time_name};
+use swarmlet_core::backup_sets::{parse_time, time_name};
 use swarmlet_core::losses::{self, Request};
-use swarmlet_core::model::{BackupSchedule, Location, printable};
+use swarmlet_core::model::{BackupSchedule, Location, Timestamp, printable};
 use swarmlet_core::state::State;
 use swarmlet_proto::losses::refused;
 use swarmlet_proto::v1;
@@ -30,15 +30,16 @@ impl ScheduleService {
             )
         })?;
         let (state, store) = (self.state().await?, Store::from_environment().impatient());
-        let place = place_of(&state, &request.set)?;
-        let listed = within_deadline(&place, store.sets(&place)).await?;
-        let Some(set) = listed.iter().find(|set| is_same(&set.location, &place)) else {
+        let (folder, time) = place_of(&state, &request.set).await?;
+        let place = folder.join(&time_name(time));
+        // The set comes from the same listing as those that may need it.
+        let mut sets = within_deadline(&folder, store.sets(&folder)).await?;
+        sets.retain(|set| set.location == folder.join(&time_name(set.time)));
+        let Some(set) = sets.iter().find(|set| set.time == time) else {
             return Err(Status::not_found(format!(
                 "there is no backup set {place}: to list the sets, run `swarmlet cluster backups ls`"
             )));
         };
-        let own = set.prefix().join(&set.cluster);
-        let sets = within_deadline(&own, store.sets(&own)).await?;
         let losses =
             losses::assess(&state, Request::RemoveBackupSet(&sets, set)).map_err(refused)?;
         let losses = Vec::from_iter(losses.into_iter().map(|loss| loss.text));
@@ -64,25 +65,49 @@ impl ScheduleService {
     }
 }
 
-/// Reads a set's location, or its name at the destination of scheduled backups.
-fn place_of(state: &State, given: &str) -> Result<Location, Status> {
-    let name = given.trim_end_matches('/').rsplit('/').next();
-    let Some(time) = name.and_then(parse_time) else {
+/// Reads a set's location, or its name at the destination of scheduled backups. Returns the folder of its cluster, in the
+/// schedule's spelling if it is that one, and the set's time.
+async fn place_of(state: &State, given: &str) -> Result<(Location, Timestamp), Status> {
+    let (folder, name) = split(given);
+    let Some(time) = parse_time(name) else {
         return Err(Status::invalid_argument(format!(
             "invalid backup set {}: expected a name such as 20270102T031500Z, or a location that ends with one; to list \
              the sets, run `swarmlet cluster backups ls`",
             printable(given)
         )));
     };
-    match state.backup_schedule().zip(state.cluster()) {
-        _ if given.trim_end_matches('/').contains('/') => absolute_location(given),
-        Some((schedule, cluster)) => Ok(set_location(&schedule.destination, &cluster.id, time)),
-        None => Err(Status::failed_precondition(
-            "there are no scheduled backups: specify the whole location of the set",
-        )),
+    let scheduled = state.backup_schedule().zip(state.cluster());
+    let own = scheduled.map(|(schedule, cluster)| schedule.destination.join(cluster.id.as_str()));
+    let folder = match (folder.map(absolute_location).transpose()?, own) {
+        (Some(folder), Some(own)) if resolved(&folder).await == resolved(&own).await => own,
+        (Some(folder), _) => resolved(&folder).await,
+        (None, Some(own)) => own,
+        (None, None) => {
+            return Err(Status::failed_precondition(
+                "there are no scheduled backups: specify the whole location of the set",
+            ));
+        }
+    };
+    Ok((folder, time))
+}
+
+/// The folder, if there is one, and the last name.
+fn split(given: &str) -> (Option<&str>, &str) {
+    let given = given.trim_end_matches('/');
+    match given.rsplit_once('/') {
+        Some(("", name)) => (Some("/"), name),
+        Some((folder, name)) => (Some(folder), name),
+        None => (None, given),
     }
 }
 
-fn is_same(one: &Location, other: &Location) -> bool {
-    one.name().trim_end_matches('/') == other.name().trim_end_matches('/')
+/// A directory without links, dots and repeated slashes.
+async fn resolved(location: &Location) -> Location {
+    if let Location::Path(path) = location
+        && let Ok(real) = tokio::fs::canonicalize(path).await
+        && let Some(real) = real.to_str()
+    {
+        return Location::Path(real.to_owned());
+    }
+    location.clone()
 }

@@ -177,7 +177,10 @@ impl BackupSchedule {
     /// it takes its place, and a new one is due as if the removed one had never been made.
     pub fn forget_set(&mut self, sets: &[BackupSet], removed: &BackupSet, now: Timestamp) {
         let mut good = self.last_good.iter();
-        if removed.prefix() != self.destination || !good.any(|good| good.set == removed.time) {
+        let own = self.destination.join(&removed.cluster);
+        if removed.location != own.join(&time_name(removed.time))
+            || !good.any(|good| good.set == removed.time)
+        {
             return;
         }
         let earlier = sets
