@@ -87,12 +87,12 @@ pub(super) async fn deploy(
     let preview = preview::Preview::of(&stack.name, args.expires, client).await?;
     let expiry = preview.expiry;
     if preview.renames_builds {
-        super::image::stack::rename_builds(&mut stack, args);
+        super::image::stack::rename_builds(&mut stack, args, client).await?;
     }
     let built_by = own.began_at.map(|began_at| StackBuild {
         stack: stack.name.clone(),
         began_at,
-        is_preview: matches!(expiry, ExpiryChange::After(_)),
+        is_preview: preview.expires(),
     });
     let built = super::image::stack::build(&mut stack, built_by.as_ref(), args, client).await?;
     preview::wait_for_name(&stack.name, client).await?;
@@ -101,7 +101,11 @@ pub(super) async fn deploy(
         require_external(&stack, Purpose::Plan, client).await?;
         let all = changes.all(changes.files.planned()).collect();
         return plan::show_stack(
-            Some(stack.name.clone()),
+            Some(plan::PlannedStack {
+                name: stack.name.clone(),
+                is_preview: preview.expires(),
+                step: preview.step(&stack.name),
+            }),
             all,
             &changes.told(),
             &args.plan,

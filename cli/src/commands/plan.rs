@@ -31,19 +31,28 @@ pub(super) async fn show(
     show_stack(None, changes, &BTreeSet::new(), flags, client).await
 }
 
+/// What a plan needs to know about a stack besides its changes.
+pub(super) struct PlannedStack {
+    pub(super) name: String,
+    pub(super) is_preview: bool,
+    /// The change of its expiry.
+    pub(super) step: Option<v1::PlanStep>,
+}
+
 /// As [`show`]. With a stack, the changes are one deployment. `told` are the warnings that the user has seen.
 ///
 /// # Errors
 /// As [`show`].
 pub(super) async fn show_stack(
-    stack: Option<String>,
+    stack: Option<PlannedStack>,
     changes: Vec<Change>,
     told: &BTreeSet<String>,
     flags: &DryRunFlags,
     client: &Client,
 ) -> Result<ExitCode> {
     let request = v1::PlanRequest {
-        stack,
+        stack: stack.as_ref().map(|stack| stack.name.clone()),
+        is_preview: stack.as_ref().is_some_and(|stack| stack.is_preview),
         changes: changes.into_iter().map(planned).collect(),
         only_check: false,
     };
@@ -55,6 +64,7 @@ pub(super) async fn show_stack(
     );
     let mut plan = call(client.control().plan(request)).await?;
     plan.warnings.retain(|text| !told.contains(text));
+    plan.steps.splice(..0, stack.and_then(|stack| stack.step));
     report(plan, flags)
 }
 
@@ -98,6 +108,7 @@ pub(super) async fn check(
             changes,
             only_check: true,
             stack: None,
+            is_preview: false,
         };
         call(client.control().plan(request)).await?;
     }

@@ -349,13 +349,15 @@ fn secret(item: &Item<'_>, project: &Project<'_>) -> Option<(String, BuildSecret
 }
 
 impl crate::Stack {
-    /// Names each image that `is_built` selects after its service, as if that had no `image`. Services without `build`
-    /// that name the same image follow. A preview must not move a tag that production uses.
-    pub fn rename_builds(&mut self, is_built: impl Fn(&Build) -> bool) {
+    /// Names images after their services, as if those had no `image`. `is_built` gets a build and that name, and says whether
+    /// such an image will exist. Services without `build` that name the same image follow. A preview must not move a tag
+    /// that production uses.
+    pub fn rename_builds(&mut self, is_built: impl Fn(&Build, &str) -> bool) {
         let tagged = |name: &str| name.parse().ok().map(ImageReference::tagged);
         let built = self.parts().filter_map(|part| {
-            let build = part.build.as_ref().filter(|build| is_built(build))?;
-            Some((tagged(&build.image)?, image_name(&part.spec.name)))
+            let name = image_name(&part.spec.name);
+            let build = part.build.as_ref().filter(|build| is_built(build, &name))?;
+            Some((tagged(&build.image)?, name))
         });
         let names = Vec::from_iter(built);
         let rename = |part: &mut crate::Service| {
@@ -363,7 +365,7 @@ impl crate::Stack {
             if let Some(build) = &mut part.build {
                 // Another build may start from this one.
                 (build.image, build.tags) = (image_name(&part.spec.name), Vec::new());
-                if is_built(build) {
+                if is_built(build, &build.image) {
                     container.image.clone_from(&build.image);
                     return;
                 }
@@ -414,7 +416,7 @@ mod tests {
             _ => Err(std::io::ErrorKind::NotFound.into()),
         };
         let mut stack = crate::stack(&source, &read).unwrap();
-        stack.rename_builds(|_| true);
+        stack.rename_builds(|_, name| name == "pr_web");
         let containers = stack
             .services
             .iter()

@@ -9,8 +9,8 @@ use swarmlet_core::apply::Rejection;
 use swarmlet_core::command::Command;
 use swarmlet_core::deployment::{self, NoRollback};
 use swarmlet_core::model::{
-    Deployment, DeploymentId, FileId, FileKind, FileSpec, NewDeployment, Provenance, StackChange,
-    Timestamp, cut, is_of,
+    Deployment, DeploymentId, ExpiryChange, FileId, FileKind, FileSpec, NewDeployment, Provenance,
+    StackChange, Timestamp, cut, is_of,
 };
 use swarmlet_core::plan::{Change, stack_change};
 use swarmlet_core::random::Random;
@@ -167,6 +167,9 @@ impl ControlService {
             .flat_map(|staged| &staged.changes);
         for change in staged.chain(&changes) {
             if let StackChange::PutService { spec, .. } = change {
+                if matches!(new.expiry, ExpiryChange::After(_)) {
+                    losses::of_preview(&state, spec)?;
+                }
                 losses::of_spec(&state, spec, &[], true)?;
             }
         }

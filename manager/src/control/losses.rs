@@ -27,6 +27,11 @@ pub(super) fn of_spec(
     check(state, request)
 }
 
+/// The further check for a service of a preview.
+pub(super) fn of_preview(state: &State, spec: &ServiceSpec) -> Result<(), Status> {
+    check(state, Request::PutInPreview(spec)).map(drop)
+}
+
 /// Checks a change of the node that a client has called `name`.
 pub(super) fn of_node(
     state: &State,

@@ -52,6 +52,9 @@ pub(super) async fn changes(
         let change = one(state, control, change, &mut warnings).await?;
         if let Change::CreateService(spec) | Change::UpdateService { spec, .. } = &change {
             ports::check_secrets(state, spec, &new_files, control.raft.now())?;
+            if request.is_preview {
+                losses::of_preview(state, spec)?;
+            }
             // A real change gets these warnings with its verdict.
             let unnamed = data_warnings::unnamed_volumes(spec, state.tasks());
             warnings.extend(unnamed.iter().map(|warning| format!("{warning}\n")));

@@ -15566,6 +15566,9 @@ pub struct PlanRequest {
     /// Treats the changes as one deployment of this stack.
     #[prost(string, optional, tag = "62")]
     pub stack: ::core::option::Option<::prost::alloc::string::String>,
+    /// Whether that stack would expire.
+    #[prost(bool, tag = "970")]
+    pub is_preview: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct PlannedChange {

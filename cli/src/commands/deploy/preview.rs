@@ -20,6 +20,8 @@ const LOOK: Duration = Duration::from_millis(300);
 pub(super) struct Preview {
     /// The lifetime of a preview is repeated: if it expires during the build, the new stack must not become a permanent one.
     pub(super) expiry: ExpiryChange,
+    /// The lifetime that it has so far.
+    before: Option<Duration>,
     /// Whether its builds are named after their services, so that they move no tag of another stack.
     pub(super) renames_builds: bool,
 }
@@ -32,25 +34,51 @@ impl Preview {
         given: Option<ExpiryChange>,
         client: &Client,
     ) -> Result<Self> {
-        if let Some(expiry @ ExpiryChange::After(_)) = given {
+        let is_asked = matches!(given, Some(ExpiryChange::After(_)));
+        if is_asked {
             check_expiry(stack, client).await?;
-            return Ok(Self {
-                expiry,
-                renames_builds: true,
-            });
         }
         let known = repeat(async || client.stack(stack).await).await?.instance;
         let known = known.filter(|stack| {
             stack.phase == StackPhase::Running || (stack.expiry.is_some() && !stack.is_deleted())
         });
-        let lifetime = known
+        let before = known
             .as_ref()
             .and_then(|stack| Some(stack.expiry?.lifetime));
         Ok(Self {
             expiry: given
-                .or(lifetime.map(ExpiryChange::After))
+                .or(before.map(ExpiryChange::After))
                 .unwrap_or_default(),
-            renames_builds: known.is_some_and(|stack| stack.began_as_preview),
+            before,
+            renames_builds: is_asked || known.is_some_and(|stack| stack.began_as_preview),
+        })
+    }
+
+    pub(super) fn expires(self) -> bool {
+        self.lifetime().is_some()
+    }
+
+    fn lifetime(self) -> Option<Duration> {
+        match self.expiry {
+            ExpiryChange::After(lifetime) => Some(lifetime),
+            ExpiryChange::Renew | ExpiryChange::Lift => None,
+        }
+    }
+
+    /// The line of a plan for another lifetime. A renewal is no change.
+    pub(super) fn step(self, stack: &str) -> Option<v1::PlanStep> {
+        let shown =
+            |lifetime: Option<Duration>| Some(lifetime.map_or("never".to_owned(), shown_lifetime));
+        (self.before != self.lifetime()).then(|| v1::PlanStep {
+            action: "update".to_owned(),
+            kind: "stack".to_owned(),
+            name: stack.to_owned(),
+            differences: vec![v1::plan_step::Difference {
+                field: "expires".to_owned(),
+                old: shown(self.before),
+                new: shown(self.lifetime()),
+            }],
+            ..v1::PlanStep::default()
         })
     }
 }

@@ -14,12 +14,13 @@ use anyhow::{Context, Result, anyhow, bail, ensure};
 use swarmlet_compose::{Build, BuildContext, Service, Stack};
 use swarmlet_core::model::{ImageReference, Node, NodeId, Platform, RuntimeKind, StackBuild};
 use swarmlet_core::scheduler::suits;
+use swarmlet_proto::v1;
 
 use super::engine::{self, Stored};
 use super::job::{self, Place};
 use super::meter::Meter;
 use crate::args::StackDeployArgs;
-use crate::client::{Client, ClientError};
+use crate::client::{Client, ClientError, call};
 use crate::progress::Failed;
 
 /// An image to build.
@@ -66,15 +67,23 @@ pub(crate) async fn build(
     Ok(references.into_iter().collect())
 }
 
-/// Names the images that this command builds after their services.
-pub(crate) fn rename_builds(stack: &mut Stack, args: &StackDeployArgs) {
-    let is_asked = |build: &Build| build.always || args.builds.build;
-    if stack
-        .parts()
-        .any(|part| part.build.as_ref().is_some_and(is_asked))
-    {
-        stack.rename_builds(is_asked);
-    }
+/// Names the images that this command builds after their services, and those that an earlier one has built so.
+///
+/// # Errors
+/// The request has failed.
+pub(crate) async fn rename_builds(
+    stack: &mut Stack,
+    args: &StackDeployArgs,
+    client: &Client,
+) -> Result<()> {
+    let list = call(client.images().list_images(v1::ListImagesRequest {})).await?;
+    let stored = Vec::from_iter(list.images.into_iter().filter_map(|listed| listed.image));
+    stack.rename_builds(|build, name| {
+        build.always
+            || args.builds.build
+            || stored.iter().any(|image| is_same_name(&image.name, name))
+    });
+    Ok(())
 }
 
 /// Warns of each image that has `build`, but is not built. Returns whether there is one: its code may be older than this

@@ -27,6 +27,9 @@ pub(super) struct Deletion {
 pub(super) async fn delete(stack: &StackInstance, asked: Deletion, client: &Client) -> Result<()> {
     let (id, name) = (stack.id.as_str(), &stack.name);
     let objects = client.stack(id).await?.remaining;
+    if stack.phase == StackPhase::Deleted && objects.is_empty() {
+        return report("stack", name, &"was already removed");
+    }
     if !stack.is_deleted() {
         let answer = losses::assess(AssessedAction::DeleteStack, &[id], client).await?;
         let services = objects.iter().filter(|object| object.kind == "service");

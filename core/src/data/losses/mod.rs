@@ -58,6 +58,8 @@ pub enum Request<'a> {
     /// `service update` with flags gives a service this specification. Flags cannot declare a volume `external`.
     /// `PutService` follows.
     EditService(&'a ServiceSpec),
+    /// A service of a preview gets this specification. `PutService` follows.
+    PutInPreview(&'a ServiceSpec),
     /// `service rebalance`.
     Rebalance(&'a Service),
     /// `service rm` and `stack rm`, with names or identifiers.
@@ -158,6 +160,7 @@ pub fn assess(state: &State, request: Request<'_>) -> Result<Vec<Loss>, Refusal>
             allows_data_loss,
         } => put_service(state, spec, new_files, allows_data_loss),
         Request::EditService(spec) => stacks::assess_edit(state, spec),
+        Request::PutInPreview(spec) => stacks::check_preview(state, spec).map(|()| Vec::new()),
         Request::Rebalance(service) => {
             let refusal = anonymous_data::hinders_rebalance(state, service);
             let moves = |_: &String| crate::rebalance::start(state, &service.id).is_some();

@@ -6,7 +6,7 @@
 //! | the other service | this stack claims the files | this service does not |
 //! |---|---|---|
 //! | is a database of another stack | refused; a warning and a finding if it runs so already | a warning if it is a database, too |
-//! | is of another stack that claims them | a warning, for a volume | |
+//! | is of another stack that claims them | a warning, for a volume; refused for a preview | |
 //! | is a database without a stack | a warning if it is a database, too | the same |
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -68,6 +68,28 @@ pub(super) fn assess_edit(state: &State, spec: &ServiceSpec) -> Result<Vec<Loss>
             && !before.contains(&(storage.clone(), writer.database.is_some()))
     });
     assess_writers(state, &added)
+}
+
+/// A preview runs code and migrations that nobody has accepted yet, and its pipeline reads no warning.
+pub(super) fn check_preview(state: &State, spec: &ServiceSpec) -> Result<(), Refusal> {
+    let all = all_writers(state);
+    let refusal = writers(spec).into_iter().find_map(|(storage, writer)| {
+        let is_own_name = match &storage {
+            Storage::Volume(name) => name.starts_with(&format!("{}_", writer.stack)),
+            Storage::Export(..) => false,
+            Storage::Path(_) => return None,
+        };
+        let mut others = all.get(&storage).filter(|_| writer.is_claim)?.iter();
+        let other = others.find(|other| {
+            (other.is_claim || !is_own_name) && conflicts(state, &storage, &writer, other)
+        })?;
+        Some(format!(
+            "{}, but a preview must have its own data: {}",
+            describe(&writer, other),
+            remedy(&storage)
+        ))
+    });
+    RefusalKind::SecondWriter.refuse(refusal)
 }
 
 fn assess_writers(state: &State, own: &[(Storage, Writer<'_>)]) -> Result<Vec<Loss>, Refusal> {

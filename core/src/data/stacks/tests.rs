@@ -736,3 +736,30 @@ fn only_the_series_of_previews_have_their_label() {
     }
     assert!(labelled >= 2);
 }
+
+#[test]
+fn a_preview_writes_to_the_volume_of_another_stack_only_if_it_is_external() {
+    let mut cluster = Cluster::new();
+    cluster.deploy("shop", ExpiryChange::Renew, |_| {});
+    for (source, is_external, read_only, is_allowed) in [
+        ("shop_data", false, false, false),
+        ("shop_data", true, false, true),
+        ("shop_data", false, true, true),
+        ("pr_data", false, false, true),
+    ] {
+        let changes = cluster.changes("pr", |spec| {
+            let mount = &mut spec.task.containers[0].mounts[0];
+            (mount.source, mount.read_only) = (source.to_owned(), read_only);
+            mount.options.volume.labels.retain(|_, _| !is_external);
+        });
+        let Some(StackChange::PutService { spec, .. }) = changes.last() else {
+            unreachable!();
+        };
+        let answer = losses::assess(&cluster.world.state, Request::PutInPreview(spec));
+        assert_eq!(
+            answer.is_ok(),
+            is_allowed,
+            "{source} {is_external} {read_only}"
+        );
+    }
+}

@@ -111,6 +111,17 @@ fn twenty_previews_leave_nothing_behind() -> Result<()> {
     let refused = team.run("s stack rm --volumes shop </dev/null || echo exit $?")?;
     ensure!(refused.contains("the files of volume shop_data on") && refused.ends_with("exit 1\n"));
 
+    let fixed =
+        r#"mkdir fixed; sed 's/data: {/&name: shop_data, /' compose.yaml >fixed/fixed.yaml"#;
+    for flag in ["--dry-run", ""] {
+        let refused = team.run(&format!(
+            "{fixed}; (cd fixed; VERSION=1 s stack deploy -c fixed.yaml --expires 1h {flag} || echo exit $?); rm -r fixed"
+        ))?;
+        ensure!(
+            refused.contains("a preview must have its own data") && refused.ends_with("exit 1\n")
+        );
+    }
+
     for first in [1, 5, 9, 13] {
         let [one, two, three, four] = [0, 1, 2, 3].map(|offset| first + offset);
         team.run(&format!(
@@ -123,6 +134,10 @@ fn twenty_previews_leave_nothing_behind() -> Result<()> {
 
     // The third host is off when two previews end, and when one of them is opened again.
     team.run("deploy pr-17 --expires 1h; deploy pr-18 --expires 1h")?;
+    let again = "cd pr-17; VERSION=pr-17 s stack deploy --dry-run";
+    ensure!(team.run(again)?.contains("Nothing would change."));
+    let lifted = team.run(&format!("{again} --expires never || echo exit $?"))?;
+    ensure!(lifted.contains("expires: 1h -> never") && !lifted.contains("service pr-17"));
     hosts.cut_power(&[&hosts[2]])?;
     team.wait_for("s node ls", " Down ")?;
     let removed = team.run("s stack rm --volumes pr-17; deploy pr-18 --expires 1s --detach")?;
@@ -173,13 +188,24 @@ fn a_removed_stack_leaves_its_last_backup_until_its_set_is_removed() -> Result<(
     let [old, new] = Vec::from_iter(sets.lines())[..] else {
         panic!("{sets}");
     };
-    let refused = team.run(&format!(
-        "s cluster backups rm {old} </dev/null || echo exit $?"
-    ))?;
-    ensure!(
-        refused.contains("the last backup of volume staging_data") && refused.ends_with("exit 1\n")
-    );
-    let name = old.rsplit('/').next().unwrap();
+    let (folder, name) = old.rsplit_once('/').unwrap();
+    team.run(&format!("ln -s {folder} link"))?;
+    for spelling in [
+        "NAME",
+        "NAME/",
+        "DIR/NAME/",
+        "DIR//NAME",
+        "DIR/./NAME",
+        "$PWD/link/NAME",
+    ] {
+        let given = spelling.replace("NAME", name).replace("DIR", folder);
+        let refused = team.run(&format!(
+            "s cluster backups rm {given} </dev/null || echo exit $?"
+        ))?;
+        // Without the later set, the cluster's backup would count as the last one, too.
+        ensure!(refused.contains("the last backup of volume staging_data"));
+        ensure!(!refused.contains("of the cluster") && refused.ends_with("exit 1\n"));
+    }
     team.run(&format!(
         "s cluster backups rm --yes {name}; test ! -e {old}; test -e {new}"
     ))?;
