@@ -20,6 +20,7 @@ const LOOK: Duration = Duration::from_millis(300);
 pub(super) struct Preview {
     /// The lifetime of a preview is repeated: if it expires during the build, the new stack must not become a permanent one.
     pub(super) expiry: ExpiryChange,
+    is_new: bool,
     /// The lifetime that it has so far.
     before: Option<Duration>,
     /// Whether its builds are named after their services, so that they move no tag of another stack.
@@ -49,6 +50,7 @@ impl Preview {
             expiry: given
                 .or(before.map(ExpiryChange::After))
                 .unwrap_or_default(),
+            is_new: known.is_none(),
             before,
             renames_builds: is_asked || known.is_some_and(|stack| stack.began_as_preview),
         })
@@ -70,12 +72,12 @@ impl Preview {
         let shown =
             |lifetime: Option<Duration>| Some(lifetime.map_or("never".to_owned(), shown_lifetime));
         (self.before != self.lifetime()).then(|| v1::PlanStep {
-            action: "update".to_owned(),
+            action: if self.is_new { "create" } else { "update" }.to_owned(),
             kind: "stack".to_owned(),
             name: stack.to_owned(),
             differences: vec![v1::plan_step::Difference {
                 field: "expires".to_owned(),
-                old: shown(self.before),
+                old: shown(self.before).filter(|_| !self.is_new),
                 new: shown(self.lifetime()),
             }],
             ..v1::PlanStep::default()

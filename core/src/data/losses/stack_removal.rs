@@ -90,8 +90,8 @@ fn foreign_volumes(state: &State, stack: &str, owned: &Remains<'_>) -> Vec<Loss>
     let names = BTreeSet::from_iter(foreign.map(|(_, copy)| copy.name.as_str()));
     let note = |name: &str| {
         LossKind::Note.unnamed(format!(
-            "volume {name} is kept, because it may be older than stack {}: to see its copies, run \
-             `swarmlet volume ls --copies`",
+            "volume {name} is kept, because stack {} has not created it, or another service has written to it: to \
+             see its copies, run `swarmlet volume ls --copies`",
             printable(stack)
         ))
     };

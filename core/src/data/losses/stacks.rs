@@ -73,19 +73,38 @@ pub(super) fn assess_edit(state: &State, spec: &ServiceSpec) -> Result<Vec<Loss>
 /// A preview runs code and migrations that nobody has accepted yet, and its pipeline reads no warning.
 pub(super) fn check_preview(state: &State, spec: &ServiceSpec) -> Result<(), Refusal> {
     let all = all_writers(state);
-    let refusal = writers(spec).into_iter().find_map(|(storage, writer)| {
+    let mut claims = writers(spec)
+        .into_iter()
+        .filter(|(_, writer)| writer.is_claim);
+    let refusal = claims.find_map(|(storage, writer)| {
         let is_own_name = match &storage {
             Storage::Volume(name) => name.starts_with(&format!("{}_", writer.stack)),
             Storage::Export(..) => false,
             Storage::Path(_) => return None,
         };
-        let mut others = all.get(&storage).filter(|_| writer.is_claim)?.iter();
-        let other = others.find(|other| {
+        let others = all.get(&storage).map_or(&[][..], Vec::as_slice);
+        let other = others.iter().find(|other| {
             (other.is_claim || !is_own_name) && conflicts(state, &storage, &writer, other)
-        })?;
+        });
+        let what = match (other, &storage) {
+            (Some(other), _) => describe(&writer, other),
+            // Its stack may have been removed only for a while.
+            (None, Storage::Volume(name))
+                if !is_own_name
+                    && others.is_empty()
+                    && state.volume(name).is_some()
+                    && !state.is_volume_of_preview(name) =>
+            {
+                format!(
+                    "service {} writes to the existing volume {}",
+                    spec.name,
+                    printable(name)
+                )
+            }
+            _ => return None,
+        };
         Some(format!(
-            "{}, but a preview must have its own data: {}",
-            describe(&writer, other),
+            "{what}, but a preview must have its own data: {}",
             remedy(&storage)
         ))
     });

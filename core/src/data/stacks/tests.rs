@@ -741,10 +741,14 @@ fn only_the_series_of_previews_have_their_label() {
 fn a_preview_writes_to_the_volume_of_another_stack_only_if_it_is_external() {
     let mut cluster = Cluster::new();
     cluster.deploy("shop", ExpiryChange::Renew, |_| {});
+    cluster.deploy("old", ExpiryChange::Renew, |_| {});
+    cluster.remove_services("old");
     for (source, is_external, read_only, is_allowed) in [
         ("shop_data", false, false, false),
         ("shop_data", true, false, true),
         ("shop_data", false, true, true),
+        ("old_data", false, false, false),
+        ("new_data", false, false, true),
         ("pr_data", false, false, true),
     ] {
         let changes = cluster.changes("pr", |spec| {
