@@ -25,6 +25,8 @@ use crate::{Backup, BackupSource};
 const NOT_RECORDED: &[&str] = &[
     // No program proposes it.
     "KeepTask",
+    // No release has it yet.
+    "StepStack",
     // These need managers of two versions.
     "RaiseSchema",
     "RetireFile",
