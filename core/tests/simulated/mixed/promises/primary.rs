@@ -114,8 +114,9 @@ impl Watch for OperationsKnowRoles {
             }
             let is_primary = service.primary.task.as_ref() == Some(&task.id);
             let others = || tasks().filter(|other| other.slot != task.slot && other.is_member());
-            let serves =
-                |other: &Task| other.is_member() && other.is_healthy() && is_heard(state, other);
+            // The round that stops a member may also be the one that notices the silence of another.
+            let was_heard = |other: &Task| is_heard(state, other) || is_heard(before, other);
+            let serves = |other: &Task| other.is_member() && other.is_healthy() && was_heard(other);
             let is_drained =
                 node(state, task).is_some_and(|node| node.spec.availability == Availability::Drain);
             if has_successor
