@@ -32,6 +32,9 @@ pub(super) fn begin(state: &mut State, change: Change, new: &Operation) -> Outco
     if !state.keeps_owner(new) {
         return Err(Rejection::OutOfSequence);
     }
+    if new.kind == OperationKind::Restore {
+        super::stack::spare_volumes(state, &new.volumes);
+    }
     let operation = Operation {
         phase: Phase::Preparing,
         since: change.at,

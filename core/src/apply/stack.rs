@@ -286,6 +286,16 @@ pub(super) fn identify_volumes(state: &mut State, node: &NodeId, present: &[Repo
     }
 }
 
+/// Keeps the deletions that are under way off volumes that a user has since asked to restore.
+pub(super) fn spare_volumes(state: &mut State, names: &[String]) {
+    let is_named = |volume: &CreatedVolume| names.contains(&volume.name);
+    for stack in state.stacks.values_mut() {
+        if stack.phase == StackPhase::Deleting && stack.volumes.iter().any(is_named) {
+            Arc::make_mut(stack).volumes.retain(|own| !is_named(own));
+        }
+    }
+}
+
 /// Passes the claim on a volume to the copy that a move or a restore has made. Call it before the record changes.
 pub(super) fn follow_volume(state: &mut State, name: &str, node: &NodeId, identity: &str) {
     let Some(record) = state.volume(name).filter(|_| !identity.is_empty()).cloned() else {

@@ -5,14 +5,15 @@ use crate::losses::{self, Request};
 use crate::model::{
     Attachment, BACKUP_LABEL, BlobCopy, Content, Digest, FileId, FileKind, FileReference, FileSpec,
     ImageChange, ImageContent, ImageVariant, NAMESPACE_LABEL, NetworkId, NetworkSpec,
-    NewDeployment, NodeState, Notifier, Platform, Provenance, ReportedVolume, ServiceId,
-    ServiceMode, ServiceSpec, StackChange, TaskState, VolumeList,
+    NewDeployment, NodeState, Notifier, Operation, OperationAction as Action, OperationId,
+    Platform, Provenance, ReportedVolume, ServiceId, ServiceMode, ServiceSpec, StackChange,
+    TaskState, VolumeList,
 };
 use crate::random::Random;
 use crate::removal::ReliantRoutes;
 use crate::round::{Heard, Rounds};
 use crate::testing::{World, node_id, spec, volume};
-use crate::{backup_schedule, deployment, images, notifications, restore, verdict};
+use crate::{backup_schedule, deployment, images, notifications, operations, restore, verdict};
 
 const HOUR: Duration = Duration::from_secs(3600);
 const PREVIEW: ExpiryChange = ExpiryChange::After(HOUR);
@@ -516,6 +517,38 @@ fn a_node_that_returns_deletes_the_old_copy_and_the_new_instance_keeps_its_own()
             [&WHOLE[..5], &["pr_data@n1"]].concat()
         );
         assert_eq!(cluster.world.state.stack(&first.id), None);
+    }
+}
+
+#[test]
+fn a_deletion_spares_a_volume_whose_restore_began_after_it() {
+    for (restore_is_first, left) in [(true, &NOTHING[..]), (false, &ONLY_DATA[..])] {
+        let mut cluster = with_preview();
+        let state = &cluster.world.state;
+        let plan = operations::plan_restore(state, "pr_data", None).unwrap();
+        let restore = plan.operation(OperationId::from_random(1), Operation::MAX_STOP);
+        let mut commands = [
+            deletion(state, find(state, "pr").unwrap(), ReliantRoutes::Refuse).unwrap(),
+            Command::BeginOperation(Box::new(restore.clone())),
+        ];
+        if restore_is_first {
+            commands.reverse();
+        }
+        for command in commands {
+            cluster.world.ok(command);
+        }
+        for action in [Action::Hold, Action::Install, Action::Succeed] {
+            let mut step = restore.step(action);
+            if action == Action::Succeed {
+                let (name, identity) = ("pr_data".to_owned(), "restored".to_owned());
+                cluster.disks.insert((2, name.clone()), identity.clone());
+                step.identities.insert(name, identity);
+            }
+            cluster.world.ok(Command::StepOperation(step));
+            cluster.run(5);
+        }
+        cluster.run(20);
+        assert_eq!(cluster.objects("pr"), left);
     }
 }
 
