@@ -135,11 +135,10 @@ impl Staging {
         if !self.has_begun()? {
             return Ok(false);
         }
-        let mut entries = match InPlace::open(&self.0)? {
-            Some(staged) => fs::read_dir(inside(&staged.replaced()?))?,
-            None => fs::read_dir(self.replaced())?,
-        };
-        Ok(entries.next().is_some())
+        match InPlace::open(&self.0)? {
+            Some(staged) => has_file(&inside(&staged.replaced()?)),
+            None => has_file(&self.replaced()),
+        }
     }
 
     /// Makes the replaced data the directory of an empty volume.
@@ -165,6 +164,21 @@ impl Staging {
         }
         remove_tree(trash)
     }
+}
+
+/// Whether a tree has anything but directories.
+fn has_file(top: &Path) -> io::Result<bool> {
+    let mut directories = vec![top.to_owned()];
+    while let Some(directory) = directories.pop() {
+        for entry in fs::read_dir(directory)? {
+            let entry = entry?;
+            if !entry.file_type()?.is_dir() {
+                return Ok(true);
+            }
+            directories.push(entry.path());
+        }
+    }
+    Ok(false)
 }
 
 /// Renames durably.
@@ -238,6 +252,18 @@ mod tests {
                 assert_eq!(names(&volume), [expected]);
             }
         }
+    }
+
+    #[test]
+    fn empty_directories_are_not_worth_keeping() {
+        let root = tempfile::tempdir().unwrap();
+        let (staging, _) = cut_off(root.path(), 2);
+        let old = staging.replaced();
+        fs::create_dir_all(old.join("a/b")).unwrap();
+        fs::rename(old.join("old"), old.join("a/b/old")).unwrap();
+        assert!(staging.has_replaced().unwrap());
+        fs::remove_file(old.join("a/b/old")).unwrap();
+        assert!(!staging.has_replaced().unwrap());
     }
 
     /// Version 0.5.0 moved a mount away with the replaced data, and then failed to delete its mount point.

@@ -66,6 +66,24 @@ fn a_volume_with_its_own_disk_is_restored_and_moved_onto_that_disk() -> Result<(
 }
 
 #[test]
+fn a_restore_into_an_empty_volume_keeps_what_is_written_while_it_prepares() -> Result<()> {
+    on(
+        &start(1)?,
+        0,
+        r#"mkdir -p saved; echo old >saved/file; tar -cf saved.tar -C saved .; rm -r saved
+         create idle --mount source=quiet,target=/data 127.0.0.1:9/box; inside idle 'mkdir dir'
+         s volume restore quiet saved.tar >said 2>&1 </dev/null; test -z "$(grep before- said)"
+         create late --detach --mode replicated-job --mount source=busy,target=/data 127.0.0.1:9/box              sh -c 'until test -e /go; do sleep 1; done; echo late >/data/late'
+         job() { docker ps -q --filter name=late | grep .; }; soon job; soon sh -c 'docker volume ls | grep busy'
+         s volume restore busy saved.tar >said 2>&1 </dev/null & restore=$!
+         soon grep unpacking said; docker exec $(job) sh -c ': >/go'; wait $restore
+         kept=$(docker volume ls -q | grep -- -before-); grep "earlier data is in volume $kept" said
+         data() { docker volume inspect --format '{{.Mountpoint}}' $1; }
+         test "$(ls $(data busy))" = file; test "$(cat $(data $kept)/late)" = late"#,
+    )
+}
+
+#[test]
 fn a_mount_inside_a_volume_keeps_its_files() -> Result<()> {
     on(
         &start(1)?,

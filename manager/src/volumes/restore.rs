@@ -185,11 +185,17 @@ impl Volumes {
         let mut node = self.connect(&planned(operation.target.as_ref())?).await?;
         let found = node.ask(any_copy(name, Kind::Measure(NOTHING))).await?;
         let hostname = &node.hostname;
-        if loading.is_some() {
+        // Tasks run until the backup is unpacked. Nobody is asked about an empty volume, so what they write must stay.
+        let target = operation.target.as_ref().and_then(|id| state.node(id));
+        let can_keep = target.is_some_and(|target| schema::can_load(state, target));
+        if loading.is_some() || (found.files == 0 && can_keep) {
             operation.kept_as = Some(format!("{name}-before-{}", time_name(self.raft.now())));
-            if request.max_stop == Operation::MAX_STOP && !loader::has_fallback(state, &operation) {
-                operation.max_stop = LONGEST_LOAD;
-            }
+        }
+        if loading.is_some()
+            && request.max_stop == Operation::MAX_STOP
+            && !loader::has_fallback(state, &operation)
+        {
+            operation.max_stop = LONGEST_LOAD;
         }
         let unused =
             unused_name(state, name).filter(|_| !anonymous_data::is_advised_copy(state, name));
@@ -223,7 +229,7 @@ impl Volumes {
         Ok(done)
     }
 
-    /// Carries a restore out. `found` describes the files that it replaces.
+    /// Carries a restore out. `found` describes the files that were there at the start.
     async fn exchange(
         &self,
         driven: Driven,
@@ -250,21 +256,23 @@ impl Volumes {
                 .stage(operation, opened, &mut node, inner_paths)
                 .await?;
             let services = driven.hold().await?;
+            let measure = any_copy(name, Kind::Measure(NOTHING));
+            let has_files = found.files > 0 || node.ask(measure).await?.files > 0;
             if let Some(loading) = &loading {
                 staged = self
                     .make_files(loading, operation, &mut node, staged.bytes)
                     .await?;
             }
             driven.take(Action::Install, Phase::Installing).await?;
-            Ok((staged, services))
+            Ok((staged, services, has_files))
         };
-        let (staged, services) = driven.run(work).await?;
+        let (staged, services, has_files) = driven.run(work).await?;
         driven.installed().await?;
         let (files, bytes) = (staged.files, size(staged.bytes));
         let mut said = vec![format!(
             "Restored volume {name} on {hostname} from {origin}: {files} files, {bytes}."
         )];
-        if let Some(kept) = operation.kept_as.as_ref().filter(|_| found.files > 0) {
+        if let Some(kept) = operation.kept_as.as_ref().filter(|_| has_files) {
             let is = if driven.tidied().await {
                 "is"
             } else {

@@ -17,6 +17,16 @@ pub(super) type Content = BTreeSet<u64>;
 /// A host, a volume's name, and the identity of the copy there.
 type CopyKey = (String, String, String);
 
+/// A restore that is under way.
+#[derive(Default)]
+struct Restore {
+    backup: Content,
+    /// Whether its answer has named a loss.
+    is_named: bool,
+    /// The last write before it found the volume empty. It keeps later ones in another volume.
+    empty_at: Option<u64>,
+}
+
 #[derive(Default)]
 pub(super) struct Writes {
     count: u64,
@@ -25,8 +35,7 @@ pub(super) struct Writes {
     acknowledged: BTreeMap<String, Content>,
     /// The members of the database replicate synchronously, so they have one content.
     pub(super) rows: Content,
-    /// The backup of each restore that is under way, and whether its answer has named a loss.
-    restores: BTreeMap<OperationId, (Content, bool)>,
+    restores: BTreeMap<OperationId, Restore>,
     /// The volumes that a stack has declared `external` despite a warning.
     pub(super) shared: BTreeSet<String>,
 }
@@ -37,8 +46,22 @@ impl Writes {
         self.on_node(simulation, &simulation.state.volume(name)?.node, name)
     }
 
-    pub(super) fn begin_restore(&mut self, id: OperationId, backup: Content, is_named: bool) {
-        self.restores.insert(id, (backup, is_named));
+    pub(super) fn begin_restore(
+        &mut self,
+        id: OperationId,
+        backup: Content,
+        is_named: bool,
+        files: u64,
+    ) {
+        let empty_at = (files == 0).then_some(self.count);
+        self.restores.insert(
+            id,
+            Restore {
+                backup,
+                is_named,
+                empty_at,
+            },
+        );
     }
 
     /// An answer has named the loss of what the volume's next copy lacks.
@@ -135,12 +158,14 @@ impl Writes {
                         .and_then(|source| self.on_node(simulation, source, name))
                         .unwrap_or_default()
                 } else {
-                    let (backup, is_named) =
-                        self.restores.remove(&operation.id).unwrap_or_default();
-                    if is_named {
-                        self.acknowledged.insert(name.clone(), backup.clone());
+                    let restore = self.restores.remove(&operation.id).unwrap_or_default();
+                    let expected = self.acknowledged.entry(name.clone()).or_default();
+                    if restore.is_named {
+                        expected.clone_from(&restore.backup);
+                    } else if let Some(last) = restore.empty_at {
+                        expected.retain(|write| *write <= last);
                     }
-                    backup
+                    restore.backup
                 };
                 self.copies.insert(key, content);
             }

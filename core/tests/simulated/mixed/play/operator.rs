@@ -350,7 +350,7 @@ impl Player {
                 .begin(&mut self.simulation, plan, Duration::from_secs(1))?;
             self.operator()
                 .writes
-                .begin_restore(id, backup, names(&losses, volume));
+                .begin_restore(id, backup, names(&losses, volume), present.files);
             return Ok(());
         };
         let load = plan_primary_load(&state, members)?.operation(id, Operation::MAX_STOP);
