@@ -73,7 +73,8 @@ fn a_restore_into_an_empty_volume_keeps_what_is_written_while_it_prepares() -> R
         r#"mkdir -p saved; echo old >saved/file; tar -cf saved.tar -C saved .; rm -r saved
          create idle --mount source=quiet,target=/data 127.0.0.1:9/box; inside idle 'mkdir dir'
          s volume restore quiet saved.tar >said 2>&1 </dev/null; test -z "$(grep before- said)"
-         create late --detach --mode replicated-job --mount source=busy,target=/data 127.0.0.1:9/box              sh -c 'until test -e /go; do sleep 1; done; echo late >/data/late'
+         s service create -d --name late --no-resolve-image --mode replicated-job --mount source=busy,target=/data \
+             127.0.0.1:9/box sh -c 'until test -e /go; do sleep 1; done; echo late >/data/late'
          job() { docker ps -q --filter name=late | grep .; }; soon job; soon sh -c 'docker volume ls | grep busy'
          s volume restore busy saved.tar >said 2>&1 </dev/null & restore=$!
          soon grep unpacking said; docker exec $(job) sh -c ': >/go'; wait $restore
