@@ -168,6 +168,7 @@ pub use restoration::{LostVolume, Restoration, Returning};
 pub use route::PortRoute;
 pub use route_option::{OptionKind, RouteOption};
 pub use runnable::MAX_HOSTNAME;
+pub(crate) use runnable::volume_name_fault;
 pub use service::{Rebalance, RestoredVolume, Service, ServiceSpec};
 pub use setting_places::{Section, Setting};
 pub use settings::{

@@ -123,18 +123,25 @@ fn check_mount(mount: &Mount) -> Result<(), InvalidSpec> {
     if mount.target.trim_end_matches('/').is_empty() {
         return invalid("invalid mount target \"/\": it would hide the image".to_owned());
     }
-    let is_name = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'_' | b'.');
     let name = mount.source.as_str();
-    let has_placeholder = name.contains("{{");
-    let well_formed =
-        name.len() > 1 && name.as_bytes()[0].is_ascii_alphanumeric() && name.bytes().all(is_name);
-    if mount.kind == MountKind::Volume && !name.is_empty() && !has_placeholder && !well_formed {
-        return invalid(format!(
-            "invalid volume name {name:?}: expected at least two letters, digits, '-', '_' or '.', \
-             the first a letter or digit; a path of the host needs type=bind"
-        ));
+    let is_named = mount.kind == MountKind::Volume && !name.is_empty() && !name.contains("{{");
+    if let Some(fault) = volume_name_fault(name).filter(|_| is_named) {
+        return invalid(format!("{fault}; a path of the host needs type=bind"));
     }
     mount.options.validate(mount.kind, &mount.target)
+}
+
+/// Says why no engine would create a volume of this name.
+pub(crate) fn volume_name_fault(name: &str) -> Option<String> {
+    let is_name = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'_' | b'.');
+    let well_formed =
+        name.len() > 1 && name.as_bytes()[0].is_ascii_alphanumeric() && name.bytes().all(is_name);
+    (!well_formed).then(|| {
+        format!(
+            "invalid volume name {name:?}: expected at least two letters, digits, '-', '_' or '.', \
+             the first a letter or digit"
+        )
+    })
 }
 
 fn parts(text: &str) -> Result<Vec<Part<'_>>, InvalidSpec> {

@@ -185,6 +185,16 @@ fn failures_with_the_replaced_data_do_not_count_after_a_restore() {
 }
 
 #[test]
+fn a_restore_needs_a_name_that_an_engine_accepts() {
+    let world = world(|_| {});
+    for name in ["", "c", "-data", "_data", ".data", "da/ta", "dätä"] {
+        let refused = plan_restore(&world.state, name, None).unwrap_err();
+        assert!(refused.0.starts_with("invalid volume name"), "{refused}");
+    }
+    assert!(plan_restore(&world.state, "c1", None).is_ok());
+}
+
+#[test]
 fn only_an_owner_is_awaited_during_an_installation() {
     for (target, expected) in [(2, Phase::Failed), (1, Phase::Installing)] {
         let mut world = world(|db| db.task.containers[0].mounts.truncate(1));
