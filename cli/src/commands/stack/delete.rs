@@ -10,7 +10,7 @@ use swarmlet_proto::v1::{self, AssessedAction};
 use super::remove::{LOOK, name_silent_hosts};
 use crate::client::{Client, call, repeat};
 use crate::commands::deploy::outcome::report;
-use crate::commands::{losses, volume_data};
+use crate::commands::{copies, losses, volume_data};
 use crate::terminal;
 use crate::waiting::Wait;
 
@@ -78,11 +78,14 @@ async fn follow(
             })
         };
         for gone in objects.extract_if(.., |object| !is_left(object)) {
-            report(
-                &gone.kind,
-                &gone.name,
-                &format!("removed{}", on_host(&gone)),
-            )?;
+            let fate = match is_spared(&gone, client).await? {
+                true => format!(
+                    "is kept on {}, because a restore or another service has used it meanwhile",
+                    gone.host
+                ),
+                false => format!("removed{}", on_host(&gone)),
+            };
+            report(&gone.kind, &gone.name, &fate)?;
         }
         let is_deleting = listed
             .instance
@@ -110,6 +113,19 @@ async fn follow(
         }
         tokio::time::sleep(LOOK).await;
     }
+}
+
+/// Whether an object that the deletion no longer lists is a copy of a volume that its host still has.
+async fn is_spared(object: &v1::StackObject, client: &Client) -> Result<bool> {
+    if object.kind != "volume" {
+        return Ok(false);
+    }
+    let state = repeat(async || copies::state(client).await).await?;
+    let mut nodes = state.nodes();
+    Ok(nodes.any(|node| {
+        node.description.hostname == object.host
+            && state.reported_volume(&node.id, &object.name).is_some()
+    }))
 }
 
 fn on_host(object: &v1::StackObject) -> String {
