@@ -126,7 +126,7 @@ async fn after_interruption(args: &VolumeRestoreArgs, client: &Client) -> &'stat
         "If loading the dump has started, it continues: to check, run `swarmlet volume ls`"
     } else {
         "The restore was interrupted. The volume is unchanged, unless all data had already been transferred: to check, run \
-         `swarmlet volume ls`"
+         `swarmlet volume ls --copies`"
     }
 }
 

@@ -87,7 +87,15 @@ impl Volumes {
         // After the time limit, `apply` explains the refusal.
         drop(timeout(TIDY_WAIT, tidy).await);
         let command = Command::BeginOperation(Box::new(operation.clone()));
-        let version = self.propose(command).await?;
+        let version = match self.propose(command).await {
+            Err(status) if status.code() == Code::Aborted => {
+                return Err(failed(
+                    "the volume was moved or removed meanwhile, so nothing was done: check `swarmlet volume ls`, and \
+                     repeat the command",
+                ));
+            }
+            proposed => proposed?,
+        };
         let (dropped, cut_off) = (CancellationToken::new(), CancellationToken::new());
         let lease = self.clone();
         tokio::spawn(lease.keep(operation.clone(), dropped.clone(), cut_off.clone()));
