@@ -32,9 +32,6 @@ pub(super) fn begin(state: &mut State, change: Change, new: &Operation) -> Outco
     if !state.keeps_owner(new) {
         return Err(Rejection::OutOfSequence);
     }
-    if new.kind == OperationKind::Restore {
-        super::stack::spare_volumes(state, &new.volumes);
-    }
     let operation = Operation {
         phase: Phase::Preparing,
         since: change.at,
@@ -155,6 +152,9 @@ fn hand_over(
     let Some(target) = target.filter(|_| operation.volumes.iter().all(is_known)) else {
         return Err(Rejection::OutOfSequence);
     };
+    if operation.kind == OperationKind::Restore {
+        super::stack::spare_volumes(state, &operation.volumes);
+    }
     let mut changed = Vec::new();
     for name in &operation.volumes {
         let abandoned = volume::abandoned_by_restore(state, name, target);

@@ -85,6 +85,28 @@ fn a_restore_into_an_empty_volume_keeps_what_is_written_while_it_prepares() -> R
 }
 
 #[test]
+fn the_removal_of_a_preview_keeps_only_a_volume_whose_restore_succeeds() -> Result<()> {
+    on(
+        &start(1)?,
+        0,
+        r#"mkdir saved; head -c 3000000 /dev/urandom >saved/file; tar -cf saved.tar -C saved .
+         echo 'services: {app: {image: "127.0.0.1:9/box", stop_signal: KILL, volumes: ["data:/data"]}}
+volumes: {data: }' >compose.yaml
+         overlap() {
+             s stack deploy -p $1 --expires 1h --resolve-image never
+             { head -c 2000000 saved.tar; soon grep -q ^Service $1.removed; tail -c +2000001 saved.tar | head -c $2; } |
+                 s volume restore -y $1_data - >$1.restored 2>&1 & restore=$!
+             soon grep unpacking $1.restored; s stack rm --volumes $1 >$1.removed; cat $1.removed
+         }
+         overlap whole 2000000; wait $restore; grep 'whole_data  is kept on host1' whole.removed
+         cmp saved/file "$(docker volume inspect --format '{{.Mountpoint}}' whole_data)/file"
+         overlap cut 1; if wait $restore; then exit 1; fi; grep 'cut_data  removed from host1' cut.removed
+         test -z "$(docker volume ls -q | grep -x cut_data)"
+         refused 'invalid volume name' s volume restore -y c saved.tar"#,
+    )
+}
+
+#[test]
 fn a_mount_inside_a_volume_keeps_its_files() -> Result<()> {
     on(
         &start(1)?,

@@ -521,8 +521,14 @@ fn a_node_that_returns_deletes_the_old_copy_and_the_new_instance_keeps_its_own()
 }
 
 #[test]
-fn a_deletion_spares_a_volume_whose_restore_began_after_it() {
-    for (restore_is_first, left) in [(true, &NOTHING[..]), (false, &ONLY_DATA[..])] {
+fn a_deletion_spares_a_volume_only_if_its_restore_succeeds() {
+    let success = &[Action::Hold, Action::Install, Action::Succeed][..];
+    for (restore_is_first, actions, left) in [
+        (true, success, &ONLY_DATA[..]),
+        (false, success, &ONLY_DATA),
+        (true, &[Action::Abort], &NOTHING),
+        (false, &[Action::Abort], &NOTHING),
+    ] {
         let mut cluster = with_preview();
         let state = &cluster.world.state;
         let plan = operations::plan_restore(state, "pr_data", None).unwrap();
@@ -537,7 +543,7 @@ fn a_deletion_spares_a_volume_whose_restore_began_after_it() {
         for command in commands {
             cluster.world.ok(command);
         }
-        for action in [Action::Hold, Action::Install, Action::Succeed] {
+        for &action in actions {
             let mut step = restore.step(action);
             if action == Action::Succeed {
                 let (name, identity) = ("pr_data".to_owned(), "restored".to_owned());

@@ -150,7 +150,7 @@ fn a_return_to_a_deployed_version_completes_although_that_version_fails_requests
 }
 
 #[test]
-fn of_a_restore_and_a_deletion_of_its_stack_the_later_one_wins() {
+fn a_volume_that_is_restored_while_its_stack_is_deleted_stays() {
     for both in [
         "yes stack-delete shop; yes restore data",
         "yes restore data; yes stack-delete shop",

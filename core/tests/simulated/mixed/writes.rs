@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use swarmlet_core::model::{
     NAMESPACE_LABEL, NodeId, OperationId, OperationKind, OperationPhase, Task, TaskState,
 };
-use swarmlet_core::state::State;
 
 use super::promises::Breach;
 use crate::simulation::Simulation;
@@ -70,12 +69,9 @@ impl Writes {
         self.acknowledged.insert(name.to_owned(), content);
     }
 
-    /// An answer has named the deletion of a volume. That includes what a restore is about to put there.
-    pub(super) fn give_up(&mut self, state: &State, name: &str) {
+    /// An answer has named the deletion of a volume.
+    pub(super) fn give_up(&mut self, name: &str) {
         self.acknowledged.remove(name);
-        if let Some(operation) = state.operation_on(name) {
-            self.restores.remove(&operation.id);
-        }
     }
 
     /// A destroyed host takes the writes that no other copy has.

@@ -216,7 +216,7 @@ impl Player {
             .into_iter()
             .filter(|loss| loss.kind == LossKind::Data);
         for volume in named.filter_map(|loss| loss.volume) {
-            self.operator().writes.give_up(&state, &volume);
+            self.operator().writes.give_up(&volume);
         }
         Ok(())
     }
