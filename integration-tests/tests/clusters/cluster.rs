@@ -337,9 +337,12 @@ impl Cluster {
         }
         let daemon = host.daemon()?;
         host.signal(daemon, Signal::KILL)?;
+        let lock = fs::File::open(host.data_directory().join("daemon.lock"))?;
         wait_until(SOON, "end of the daemon", || {
-            Ok(host.daemon().is_err().then_some(()))
-        })
+            // The main thread ends first. A thread that waits for the disk still holds the lock.
+            Ok((host.daemon().is_err() && lock.try_lock().is_ok()).then_some(()))
+        })?;
+        Ok(lock.unlock()?)
     }
 
     /// Boots a host after [`Hosts::cut_power`].
