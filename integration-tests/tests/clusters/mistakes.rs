@@ -94,9 +94,9 @@ fn the_removal_of_a_preview_keeps_only_a_volume_whose_restore_succeeds() -> Resu
 volumes: {data: }' >compose.yaml
          overlap() {
              s stack deploy -p $1 --expires 1h --resolve-image never
-             { head -c 2000000 saved.tar; soon grep -q ^Service $1.removed; tail -c +2000001 saved.tar | head -c $2; } |
+             { head -c 2000000 saved.tar; soon grep -q 'for the restore of volume' $1.removed || exit; tail -c +2000001 saved.tar | head -c $2; } |
                  s volume restore -y $1_data - >$1.restored 2>&1 & restore=$!
-             soon grep unpacking $1.restored; s stack rm --volumes $1 >$1.removed; cat $1.removed
+             soon grep unpacking $1.restored; s stack rm --volumes $1 >$1.removed 2>&1; cat $1.removed
          }
          overlap whole 2000000; wait $restore; grep 'whole_data  is kept on host1' whole.removed
          cmp saved/file "$(docker volume inspect --format '{{.Mountpoint}}' whole_data)/file"

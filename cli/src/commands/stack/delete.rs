@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail, ensure};
 use swarmlet_core::model::{StackInstance, StackPhase};
+use swarmlet_core::state::State;
 use swarmlet_proto::v1::{self, AssessedAction};
 
 use super::remove::{LOOK, name_silent_hosts};
@@ -14,7 +15,7 @@ use crate::commands::{copies, losses, volume_data};
 use crate::terminal;
 use crate::waiting::Wait;
 
-/// How long the command waits after the last task has stopped. The leader repeats a refused deletion every 20 s.
+/// How long the command waits after the last task and operation have ended. The leader repeats a refused deletion every 20 s.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 /// What the user has asked for.
@@ -72,13 +73,14 @@ async fn follow(
     let (mut deadline, mut silent_hosts) = (Instant::now() + PATIENCE, BTreeSet::new());
     loop {
         let listed = repeat(async || client.stack(stack.id.as_str()).await).await?;
+        let volumes = repeat(async || copies::state(client).await).await?;
         let is_left = |object: &v1::StackObject| {
             listed.remaining.iter().any(|left| {
                 (&left.kind, &left.name, &left.host) == (&object.kind, &object.name, &object.host)
             })
         };
         for gone in objects.extract_if(.., |object| !is_left(object)) {
-            let fate = match is_spared(&gone, client).await? {
+            let fate = match is_spared(&gone, &volumes) {
                 true => format!(
                     "is kept on {}, because a restore or another service has used it meanwhile",
                     gone.host
@@ -91,6 +93,11 @@ async fn follow(
             .instance
             .is_some_and(|stack| stack.phase == StackPhase::Deleting);
         let next = listed.remaining.iter().find(|left| !left.is_deferred);
+        let operation = listed
+            .remaining
+            .iter()
+            .filter(|left| left.kind == "volume")
+            .find_map(|left| volumes.operation_on(&left.name));
         match next {
             None if !is_deleting => {
                 for left in &listed.remaining {
@@ -107,6 +114,11 @@ async fn follow(
                 tasks.retain(|task| task.is_live() && task.service_name == next.name);
                 name_silent_hosts(&tasks, &mut silent_hosts, client).await?;
             }
+            _ if let Some(operation) = operation => {
+                // The leader removes nothing until it has ended.
+                deadline = Instant::now() + PATIENCE;
+                wait.is_for(format!("the {} of {}", operation.kind, operation.subject()));
+            }
             Some(next) if Instant::now() >= deadline => bail!(unfinished(next)),
             Some(next) => wait.is_for(format!("the removal of {} {}", next.kind, next.name)),
             None => {}
@@ -116,16 +128,11 @@ async fn follow(
 }
 
 /// Whether an object that the deletion no longer lists is a copy of a volume that its host still has.
-async fn is_spared(object: &v1::StackObject, client: &Client) -> Result<bool> {
-    if object.kind != "volume" {
-        return Ok(false);
-    }
-    let state = repeat(async || copies::state(client).await).await?;
-    let mut nodes = state.nodes();
-    Ok(nodes.any(|node| {
+fn is_spared(object: &v1::StackObject, volumes: &State) -> bool {
+    volumes.nodes().any(|node| {
         node.description.hostname == object.host
-            && state.reported_volume(&node.id, &object.name).is_some()
-    }))
+            && volumes.reported_volume(&node.id, &object.name).is_some()
+    })
 }
 
 fn on_host(object: &v1::StackObject) -> String {
