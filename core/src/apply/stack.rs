@@ -286,7 +286,7 @@ pub(super) fn identify_volumes(state: &mut State, node: &NodeId, present: &[Repo
     }
 }
 
-/// Keeps the deletions that are under way off volumes whose restore is about to report its success.
+/// Exempts restored volumes from the deletions that are in progress.
 pub(super) fn spare_volumes(state: &mut State, names: &[String]) {
     let is_named = |volume: &CreatedVolume| names.contains(&volume.name);
     for stack in state.stacks.values_mut() {

@@ -185,7 +185,7 @@ impl Volumes {
         let mut node = self.connect(&planned(operation.target.as_ref())?).await?;
         let found = node.ask(any_copy(name, Kind::Measure(NOTHING))).await?;
         let hostname = &node.hostname;
-        // Tasks run until the backup is unpacked. Nobody is asked about an empty volume, so what they write must stay.
+        // A restore into an empty volume needs no confirmation, so it must keep any files that tasks write while it unpacks.
         let target = operation.target.as_ref().and_then(|id| state.node(id));
         let can_keep = target.is_some_and(|target| schema::can_load(state, target));
         if loading.is_some() || (found.files == 0 && can_keep) {

@@ -119,7 +119,8 @@ pub fn plan_move(state: &State, name: &str, target: &Node) -> Result<Option<Plan
 /// then goes to the node of a volume that is used together with it, or else to the suitable node with the fewest tasks.
 ///
 /// # Errors
-/// The name is invalid, the target cannot run the volume's services, or the restore would separate volumes that are used together.
+/// The name is invalid, the target cannot run the volume's services, or the restore would separate volumes that are used
+/// together.
 pub fn plan_restore(state: &State, name: &str, target: Option<&Node>) -> Result<Plan, Refused> {
     // The engine would refuse the name only after the point of no return.
     refuse(volume_name_fault(name))?;
