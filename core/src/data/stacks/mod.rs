@@ -33,7 +33,8 @@
 //! | … and the name was deployed again | the new tasks of that node wait for this |
 //! | its host was removed, and joins again | the same, for [`AWAITS_HOSTS`] |
 //! | a host answers, but its daemon does not | a single writer may still run there, so the deletion waits |
-//! | a backup, a move or a restore of a volume runs | the deletion waits |
+//! | a move, a restore or a backup with stopped tasks runs | the deletion waits |
+//! | a live backup or a dump runs | that backup fails |
 //! | a restore of a volume succeeds during the deletion | the volume is kept for good |
 //! | an engine refuses to delete a volume | the leader asks again |
 //! | a route of another stack relies on a guard of the preview | the guard stays, with its secret |
