@@ -96,13 +96,15 @@ async fn clients_take_turns_and_keep_their_endpoints() {
     let (port, a, b) = (own_port(), Echo::start("a").await, Echo::start("b").await);
     let ack = mesh.set(&[udp(port, &[&a.endpoint, &b.endpoint])]).await;
     assert_eq!(ack.port_errors, []);
-    let mut names = Vec::new();
+    // The sockets stay open: a client that reused a port would continue an earlier flow.
+    let (mut names, mut clients) = (Vec::new(), Vec::new());
     for _ in 0..4 {
         let client = client((own_ip(), port)).await;
         let name = ask(&client, "").await;
         let large = "x".repeat(65_000);
         assert_eq!(ask(&client, &large).await, format!("{name}{large}"));
         names.push(name);
+        clients.push(client);
     }
     names.sort();
     assert_eq!(names, ["a", "a", "b", "b"]);
