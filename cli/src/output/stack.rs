@@ -51,6 +51,7 @@ impl StackRow {
             expires_at: left.flatten().map(|left| now.after(left)),
             preview: expiry.is_some(),
             time_left: left.map(|left| match left {
+                Some(left) if left.is_zero() => "now".to_owned(),
                 Some(left) => format!("in {}", ago(left).to_lowercase()),
                 None => "suspended until the next deployment".to_owned(),
             }),

@@ -23,7 +23,9 @@ use swarmlet_proto::v1::volume_request::Kind;
 
 use super::driver::new_operation;
 use super::node::{NOTHING, NodeLink, blame, has_room, mount_warning, program, recorded};
-use super::{Result, VolumeDone, VolumeError, Volumes, blocking, failed, planned, seconds, size};
+use super::{
+    Result, VolumeDone, VolumeError, Volumes, blocking, failed, file_count, planned, seconds, size,
+};
 
 /// Labels of a header: the space that the files need, the command of a dump, and the prefix of the volume's labels.
 pub(super) const BYTES: &str = "bytes";
@@ -273,7 +275,8 @@ impl Volumes {
             .length
             .map_or((found.files, found.bytes), |length| (copy.files, length));
         let summary = format!(
-            "{files} files, {}, tasks stopped for {}",
+            "{}, {}, tasks stopped for {}",
+            file_count(files),
             size(bytes),
             seconds(held)
         );

@@ -25,8 +25,8 @@ use super::node::{NOTHING, NodeLink, any_copy, program, recorded, staged};
 use super::opened::{Opened, open, send};
 use super::primary::{check_cluster_dump, is_for_primary};
 use super::{
-    Result, VolumeDone, Volumes, blocking, failed, losses, named_node, planned, replaced_files,
-    seconds, size,
+    Result, VolumeDone, Volumes, blocking, failed, file_count, losses, named_node, planned,
+    replaced_files, seconds, size,
 };
 
 /// The default time limit for a load if the volume is lost. Giving up sooner would bring no task back.
@@ -268,9 +268,9 @@ impl Volumes {
         };
         let (staged, services, has_files) = driven.run(work).await?;
         driven.installed().await?;
-        let (files, bytes) = (staged.files, size(staged.bytes));
+        let (files, bytes) = (file_count(staged.files), size(staged.bytes));
         let mut said = vec![format!(
-            "Restored volume {name} on {hostname} from {origin}: {files} files, {bytes}."
+            "Restored volume {name} on {hostname} from {origin}: {files}, {bytes}."
         )];
         if let Some(kept) = operation.kept_as.as_ref().filter(|_| has_files) {
             let is = if driven.tidied().await {
@@ -315,7 +315,11 @@ impl Volumes {
             Ok(staged)
         };
         let staged = driven.run(work).await?;
-        let (files, bytes, time) = (staged.files, size(staged.bytes), seconds(began.elapsed()));
+        let (files, bytes, time) = (
+            file_count(staged.files),
+            size(staged.bytes),
+            seconds(began.elapsed()),
+        );
         let is = if driven.tidied().await {
             "is"
         } else {
@@ -323,7 +327,7 @@ impl Volumes {
         };
         Ok(VolumeDone {
             summary: format!(
-                "Verified {origin} on {}: {files} files, {bytes}, restored in {time}. The scratch volume {is} removed.",
+                "Verified {origin} on {}: {files}, {bytes}, restored in {time}. The scratch volume {is} removed.",
                 node.hostname
             ),
             warnings: staged.warnings,

@@ -103,16 +103,17 @@ pub(super) fn replace_files(
     } else {
         "deleted"
     };
+    let noun = if *files == 1 { "file" } else { "files" };
     let replaced = if operation.kind == OperationKind::Move {
         let text = format!(
-            "{host} already has a volume {volume} with {files} files ({size}), which the cluster does not use. The move \
+            "{host} already has a volume {volume} with {files} {noun} ({size}), which the cluster does not use. The move \
              deletes these files."
         );
         LossKind::Note.of(volume, text)
     } else {
         LossKind::Data.of(
             volume,
-            format!("The {files} files ({size}) now in the volume on {host} will be {fate}."),
+            format!("The {files} {noun} ({size}) now in the volume on {host} will be {fate}."),
         )
     };
     let is_left = operation.kind == OperationKind::Restore && operation.source != operation.target;
