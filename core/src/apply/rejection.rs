@@ -384,6 +384,16 @@ pub enum Rejection {
          takes long, run `swarmlet doctor`"
     )]
     StackBeingDeleted(String),
+    /// The deletion of a stack would make a backup fail, and then delete its data.
+    #[error(
+        "a backup of volume {volume} is running, so stack {stack} was not removed: repeat the command when it has finished"
+    )]
+    BackupRunning {
+        /// The stack's name.
+        stack: String,
+        /// The volume's name.
+        volume: String,
+    },
     /// A typing error must not schedule the end of a stack.
     #[error(
         "stack {0} already exists and does not expire, and only a new stack can get an expiry: choose another name with \
@@ -471,7 +481,9 @@ impl Rejection {
             | Self::NameTaken(_)
             | Self::NetworkNameTaken(_)
             | Self::FileNameTaken { .. } => RejectionKind::AlreadyExists,
-            Self::OutOfSequence | Self::RaftIdTaken(_) => RejectionKind::OutOfSequence,
+            Self::OutOfSequence | Self::RaftIdTaken(_) | Self::BackupRunning { .. } => {
+                RejectionKind::OutOfSequence
+            }
             Self::Rename | Self::ModeChange | Self::MalformedTask(..) | Self::NotTheirs { .. } => {
                 RejectionKind::Invalid
             }

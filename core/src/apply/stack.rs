@@ -6,8 +6,8 @@ use std::time::Duration;
 use super::{Change, Outcome, Rejection, deployment, service};
 use crate::changed::Changed;
 use crate::model::{
-    CreatedVolume, Expiry, ExpiryChange, NewDeployment, NodeId, Operation, ReportedVolume,
-    StackAction, StackInstance, StackPhase, StackStep, Task, Timestamp,
+    BackupLease, CreatedVolume, Expiry, ExpiryChange, NewDeployment, NodeId, Operation,
+    ReportedVolume, StackAction, StackInstance, StackPhase, StackStep, Task, Timestamp,
 };
 use crate::rules::{STACK_INSTANCES, is_in_force};
 use crate::state::State;
@@ -47,6 +47,7 @@ pub(super) fn deploy(
             expiry: None,
             began_as_preview: is_preview,
             volumes: Vec::new(),
+            backups: Vec::new(),
         });
     (stack.phase, stack.ended_at) = (StackPhase::Running, None);
     stack.built_until = stack.built_until.max(began_at.unwrap_or_default());
@@ -155,6 +156,7 @@ pub(super) fn step(state: &mut State, change: Change, step: &StackStep) -> Outco
         .ok_or(Rejection::OutOfSequence)?
         .clone();
     let mut changed = vec![Changed::Cluster];
+    stack.backups.retain(|backup| change.at < backup.until);
     match (&step.action, stack.phase) {
         (StackAction::CountDown { renewed, remaining }, StackPhase::Running) => {
             let expiry = stack.expiry.as_mut();
@@ -182,9 +184,21 @@ pub(super) fn step(state: &mut State, change: Change, step: &StackStep) -> Outco
             };
             changed.extend(delete(state, change, &mut stack, remove)?);
         }
-        (StackAction::Delete { .. }, StackPhase::Removed) => stack.phase = StackPhase::Deleting,
+        (StackAction::Delete { .. }, StackPhase::Removed) => {
+            check_no_backup(&stack, change.at)?;
+            stack.phase = StackPhase::Deleting;
+        }
         (StackAction::Delete { .. }, _) => return Ok(Vec::new()),
         (StackAction::Keep(name), _) => stack.volumes.retain(|volume| volume.name != *name),
+        (StackAction::RenewBackup { id, volume }, _) => {
+            stack.backups.retain(|backup| backup.id != *id);
+            stack.backups.push(BackupLease {
+                id: id.clone(),
+                volume: volume.clone(),
+                until: change.at.after(BackupLease::DURATION),
+            });
+        }
+        (StackAction::EndBackup(id), _) => stack.backups.retain(|backup| backup.id != *id),
         (StackAction::Finish, StackPhase::Deleting) => stack.phase = StackPhase::Deleted,
         (StackAction::Forget, StackPhase::Removed | StackPhase::Deleted) => {
             state.stacks.remove(&step.id);
@@ -196,6 +210,16 @@ pub(super) fn step(state: &mut State, change: Change, step: &StackStep) -> Outco
     Ok(changed)
 }
 
+/// A dump needs its task, so not even the services may go.
+fn check_no_backup(stack: &StackInstance, now: Timestamp) -> Result<(), Rejection> {
+    stack.running_backup(now).map_or(Ok(()), |backup| {
+        Err(Rejection::BackupRunning {
+            stack: stack.name.clone(),
+            volume: backup.volume.clone(),
+        })
+    })
+}
+
 /// Removes the services and the history in one entry, so that no deployment or rollback comes in between.
 fn delete(
     state: &mut State,
@@ -203,6 +227,7 @@ fn delete(
     stack: &mut StackInstance,
     remove: fn(&mut State, Change, &crate::model::ServiceId) -> Outcome,
 ) -> Outcome {
+    check_no_backup(stack, change.at)?;
     (stack.phase, stack.ended_at) = (StackPhase::Deleting, Some(change.at));
     let services = state.services_of(&stack.name);
     let mut changed = Vec::new();

@@ -180,7 +180,8 @@ pub use settings::{Concurrency, MissedFires, PrimaryCheck, Triggers};
 pub use shared::Shared;
 pub use signal::signal_number;
 pub use stack::{
-    CreatedVolume, Expiry, ExpiryChange, StackAction, StackInstance, StackPhase, StackStep,
+    BackupLease, CreatedVolume, Expiry, ExpiryChange, StackAction, StackInstance, StackPhase,
+    StackStep,
 };
 pub use stored_image::{
     Blob, BlobCopy, Digest, ImageChange, ImageContent, ImageVariant, InvalidDigest, SavedBlobs,

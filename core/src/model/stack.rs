@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::id::{DeploymentId, NodeId};
+use super::id::{DeploymentId, NodeId, OperationId};
 use super::time::{Timestamp, Version};
 use super::volume::Volume;
 
@@ -27,6 +27,8 @@ pub struct StackInstance {
     pub began_as_preview: bool,
     /// At most [`MAX_VOLUMES`](Self::MAX_VOLUMES).
     pub volumes: Vec<CreatedVolume>,
+    /// The backups of these volumes that have not reported their end.
+    pub backups: Vec<BackupLease>,
 }
 
 impl StackInstance {
@@ -38,6 +40,28 @@ impl StackInstance {
     pub fn is_deleted(&self) -> bool {
         matches!(self.phase, StackPhase::Deleting | StackPhase::Deleted)
     }
+
+    /// A backup for which the deletion waits.
+    #[must_use]
+    pub fn running_backup(&self, now: Timestamp) -> Option<&BackupLease> {
+        self.backups.iter().find(|backup| now < backup.until)
+    }
+}
+
+/// Keeps a stack from being deleted during a backup. The backup's manager renews it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct BackupLease {
+    /// Distinguishes it from other backups of the same volume.
+    pub id: OperationId,
+    /// The volume's name.
+    pub volume: String,
+    /// When it ends without a renewal.
+    pub until: Timestamp,
+}
+
+impl BackupLease {
+    /// It outlasts several elections. A manager that dies delays the deletion by this much.
+    pub const DURATION: Duration = Duration::from_secs(15);
 }
 
 /// ```text
@@ -141,6 +165,15 @@ pub enum StackAction {
     },
     /// Takes the volume of this name off the list, so that it stays for good.
     Keep(String),
+    /// Creates or renews a [`BackupLease`].
+    RenewBackup {
+        /// The lease.
+        id: OperationId,
+        /// The volume's name.
+        volume: String,
+    },
+    /// Removes a [`BackupLease`].
+    EndBackup(OperationId),
     /// Frees the name.
     Finish,
     /// Removes the record of an instance that has ended.

@@ -162,7 +162,7 @@ impl Rounds {
             add(&mut all, self.autoscaler.decide(state, &heard.cpu, now));
             add(&mut all, tidy(state, now));
             add(&mut all, selftest::clean_up(state, now));
-            add(&mut all, self.countdown.decide(state, leader_for));
+            add(&mut all, self.countdown.decide(state, leader_for, now));
             add(&mut all, stacks::clean_up(state, now));
             add(&mut all, hosts::mark(state));
             if !all

@@ -63,9 +63,10 @@ impl State {
         })
     }
 
-    /// Stops the count of each preview until its next deployment.
+    /// Stops the count of each preview until its next deployment. Leases end, because they may be from another clock.
     pub(crate) fn suspend_expiries(&mut self) {
         for stack in self.stacks.values_mut().map(Arc::make_mut) {
+            stack.backups.clear();
             if let Some(expiry) = &mut stack.expiry {
                 expiry.is_suspended = true;
             }

@@ -233,6 +233,7 @@ fn preview() -> StackInstance {
             is_suspended: false,
         }),
         began_as_preview: true,
+        backups: Vec::new(),
         volumes: vec![CreatedVolume {
             name: "data".to_owned(),
             node: tests::volume("data", None).node,

@@ -124,6 +124,7 @@ impl Volumes {
         output: W,
     ) -> Result<(W, BackupNote, VolumeDone)> {
         let (state, at) = (self.free(&request.name).await?, self.raft.now());
+        let _lease = self.lease_for_backup(&state, &request.name).await?;
         let copied = match &request.dump {
             Some(dump) => {
                 let (task, volume) = dump_source(&state, &request.name)?;

@@ -11,9 +11,11 @@ use swarmlet_core::model::{
 use swarmlet_core::operations::members::MemberVolumes;
 use swarmlet_core::operations::{INSTALL_WITHIN, LEASE, Plan, companions, restarted, stranded};
 use swarmlet_core::schema::{self, Asked, FEATURES};
+use swarmlet_core::stacks;
 use swarmlet_core::state::State;
 use swarmlet_proto::v1;
 use swarmlet_proto::v1::volume_data_client::VolumeDataClient;
+use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tonic::{Code, Status};
@@ -106,6 +108,29 @@ impl Volumes {
             _lease: dropped.drop_guard(),
         };
         self.applied(version).await.map(|()| driven)
+    }
+
+    /// Keeps the volume's stack from being deleted until the result is dropped.
+    pub(super) async fn lease_for_backup(&self, state: &State, name: &str) -> Result<DropGuard> {
+        let id = OperationId::from_random(random::bits().map_err(failed)?);
+        let dropped = CancellationToken::new();
+        let Some([renewal, end]) = stacks::backup_lease(state, name, id) else {
+            return Ok(dropped.drop_guard());
+        };
+        let (volumes, has_ended) = (self.clone(), dropped.clone());
+        let (proposed, is_proposed) = oneshot::channel();
+        tokio::spawn(self.stop.clone().run_until_cancelled_owned(async move {
+            // A cluster that accepts no renewal deletes nothing either, so the backup continues.
+            drop(volumes.propose(renewal.clone()).await);
+            let _ = proposed.send(());
+            while timeout(RENEW_EVERY, has_ended.cancelled()).await.is_err() {
+                drop(volumes.propose(renewal.clone()).await);
+            }
+            drop(volumes.propose(end).await);
+        }));
+        let lease = dropped.drop_guard();
+        drop(timeout(ATTEMPT_WAIT, is_proposed).await);
+        Ok(lease)
     }
 
     /// Proposes a command, and waits until the state of this manager has it.

@@ -8,7 +8,7 @@ use swarmlet_core::backup_schedule::{marked, recorded_backup, usual_place};
 use swarmlet_core::backup_sets::{self, Item};
 use swarmlet_core::command::Command;
 use swarmlet_core::losses::Request as LossRequest;
-use swarmlet_core::model::{BackupMethod, Dump, Location, Timestamp};
+use swarmlet_core::model::{BackupMethod, Dump, Location, StackAction, Timestamp};
 use swarmlet_core::operations::live::{check_same_kind, is_mounted};
 use swarmlet_core::operations::members::{backup_name, backup_record};
 use swarmlet_core::wal::{self, Target};
@@ -83,6 +83,10 @@ impl VolumeData for Volumes {
             | Command::StepOperation(_)
             | Command::NoteBackup(_)
             | Command::SetBackupSchedule { .. } => true,
+            Command::StepStack(step) => matches!(
+                step.action,
+                StackAction::RenewBackup { .. } | StackAction::EndBackup(_)
+            ),
             Command::CreateService { spec, .. } => spec.task.is_loader(),
             Command::RemoveService { id } => {
                 state.service(id).is_none_or(|it| it.spec.task.is_loader())

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use swarmlet_core::model::{
-    CreatedVolume, Expiry, ExpiryChange, StackAction, StackInstance, StackPhase, StackStep,
+    BackupLease, CreatedVolume, Expiry, ExpiryChange, StackAction, StackInstance, StackPhase,
+    StackStep,
 };
 
 use super::Malformed;
@@ -19,7 +20,7 @@ mirrored!(StackPhase {
 });
 
 record!(StackInstance {
-    id, name, phase, expiry, began_as_preview, volumes;
+    id, name, phase, expiry, began_as_preview, volumes, backups;
     since = since_ms, ended_at = ended_at_ms, built_until = built_until_ms
 });
 record!(Expiry {
@@ -27,7 +28,8 @@ record!(Expiry {
     lifetime = lifetime_ns, remaining = remaining_ns, counted_at = counted_at_ms
 });
 record!(CreatedVolume { name, identity; node = node_id });
-nested!(CreatedVolume, Expiry, StackInstance);
+record!(BackupLease { id, volume; until = until_ms });
+nested!(BackupLease, CreatedVolume, Expiry, StackInstance);
 
 impl Field<Option<u64>> for ExpiryChange {
     fn encode(&self) -> Option<u64> {
@@ -64,6 +66,11 @@ impl From<&StackStep> for v1::StackStep {
             }
             StackAction::Delete { opens_routes } => Action::Delete(*opens_routes),
             StackAction::Keep(name) => Action::Keep(name.clone()),
+            StackAction::RenewBackup { id, volume } => Action::RenewBackup(v1::StackRenewBackup {
+                id: id.encode(),
+                volume: volume.clone(),
+            }),
+            StackAction::EndBackup(id) => Action::EndBackup(id.encode()),
             StackAction::Finish => Action::Finish(true),
             StackAction::Forget => Action::Forget(true),
         };
@@ -86,6 +93,11 @@ impl TryFrom<v1::StackStep> for StackStep {
             },
             Action::Delete(opens_routes) => StackAction::Delete { opens_routes },
             Action::Keep(name) => StackAction::Keep(name),
+            Action::RenewBackup(renewal) => StackAction::RenewBackup {
+                id: Field::decode("id", renewal.id)?,
+                volume: renewal.volume,
+            },
+            Action::EndBackup(id) => StackAction::EndBackup(Field::decode("end_backup", id)?),
             Action::Finish(_) => StackAction::Finish,
             Action::Forget(_) => StackAction::Forget,
         };

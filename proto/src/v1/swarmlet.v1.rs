@@ -12999,6 +12999,17 @@ pub struct StackInstance {
     pub volumes: ::prost::alloc::vec::Vec<CreatedVolume>,
     #[prost(bool, tag = "9")]
     pub began_as_preview: bool,
+    #[prost(message, repeated, tag = "10")]
+    pub backups: ::prost::alloc::vec::Vec<BackupLease>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BackupLease {
+    #[prost(string, tag = "1")]
+    pub id: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub volume: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "3")]
+    pub until_ms: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Expiry {
@@ -13026,7 +13037,7 @@ pub struct CreatedVolume {
 pub struct StackStep {
     #[prost(string, tag = "1")]
     pub id: ::prost::alloc::string::String,
-    #[prost(oneof = "stack_step::Action", tags = "2, 3, 4, 5, 6")]
+    #[prost(oneof = "stack_step::Action", tags = "2, 3, 4, 5, 6, 7, 8")]
     pub action: ::core::option::Option<stack_step::Action>,
 }
 /// Nested message and enum types in `StackStep`.
@@ -13045,7 +13056,19 @@ pub mod stack_step {
         Finish(bool),
         #[prost(bool, tag = "6")]
         Forget(bool),
+        #[prost(message, tag = "7")]
+        RenewBackup(super::StackRenewBackup),
+        /// The identifier of a lease.
+        #[prost(string, tag = "8")]
+        EndBackup(::prost::alloc::string::String),
     }
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct StackRenewBackup {
+    #[prost(string, tag = "1")]
+    pub id: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub volume: ::prost::alloc::string::String,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct StackCountDown {

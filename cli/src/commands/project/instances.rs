@@ -10,6 +10,8 @@ pub(crate) struct ListedStack {
     pub(crate) instance: Option<StackInstance>,
     /// What its deletion has yet to remove.
     pub(crate) remaining: Vec<v1::StackObject>,
+    /// The time of the cluster.
+    pub(crate) now: Timestamp,
 }
 
 impl Client {
@@ -20,6 +22,7 @@ impl Client {
         Ok(ListedStack {
             instance: answer.stacks.pop().map(read).transpose()?,
             remaining: answer.remaining,
+            now: Timestamp(answer.now_ms),
         })
     }
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use super::step;
 use crate::decision::{Decision, Effect};
-use crate::model::{DeploymentId, StackAction, StackPhase, Version};
+use crate::model::{DeploymentId, StackAction, StackPhase, Timestamp, Version};
 use crate::state::State;
 
 /// A change of leader delays an expiry by this much at most. Each record is an entry in the log.
@@ -20,7 +20,7 @@ pub struct Countdown(BTreeMap<(DeploymentId, Version), Duration>);
 
 impl Countdown {
     /// Records the time that has passed, and deletes the previews that have none left.
-    pub fn decide(&mut self, state: &State, leader_for: Duration) -> Vec<Decision> {
+    pub fn decide(&mut self, state: &State, leader_for: Duration, now: Timestamp) -> Vec<Decision> {
         let (known, mut decisions) = (std::mem::take(&mut self.0), Vec::new());
         for stack in state.stacks() {
             let counts = stack.phase == StackPhase::Running;
@@ -35,7 +35,9 @@ impl Countdown {
             let command = step(stack, StackAction::CountDown { renewed, remaining });
             if remaining.is_zero() {
                 let reason = format!("stack {} has expired", stack.name);
-                decisions.push(Decision::new(command, Effect::Expired, reason));
+                if stack.running_backup(now).is_none() {
+                    decisions.push(Decision::new(command, Effect::Expired, reason));
+                }
             } else if expiry.remaining.saturating_sub(remaining) >= RECORD_EVERY {
                 decisions.push(command.into());
             }

@@ -87,11 +87,14 @@ pub fn remaining(state: &State, stack: &StackInstance) -> Vec<StackObject> {
     objects.into_iter().collect()
 }
 
-/// The state and the instance right after a user's request for the deletion.
+/// The state and the instance right after a user's request for the deletion, which waits for the backups to end.
 pub(crate) fn after_deletion_began(state: &State, stack: &StackInstance) -> (State, StackInstance) {
     let (mut after, opens_routes) = (state.clone(), false);
-    let command = step(stack, StackAction::Delete { opens_routes });
-    let proposal = Proposal::new(state.time(), vec![command]);
+    let backups = stack.backups.iter();
+    let ends = backups.map(|backup| StackAction::EndBackup(backup.id.clone()));
+    let actions = ends.chain([StackAction::Delete { opens_routes }]);
+    let commands = Vec::from_iter(actions.map(|action| step(stack, action)));
+    let proposal = Proposal::new(state.time(), commands);
     apply(&mut after, state.version(), &proposal);
     let stack = after.stack(&stack.id).unwrap_or(stack).clone();
     (after, stack)

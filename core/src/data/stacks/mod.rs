@@ -33,8 +33,9 @@
 //! | … and the name was deployed again | the new tasks of that node wait for this |
 //! | its host was removed, and joins again | the same, for [`AWAITS_HOSTS`] |
 //! | a host answers, but its daemon does not | a single writer may still run there, so the deletion waits |
-//! | a move, a restore or a backup with stopped tasks runs | the deletion waits |
-//! | a live backup or a dump runs | that backup fails |
+//! | a move or a restore runs | the deletion waits |
+//! | a backup runs | it has a [lease](crate::model::BackupLease), and the deletion does not begin |
+//! | … or begins during the deletion | the volumes stay until it ends |
 //! | a restore of a volume succeeds during the deletion | the volume is kept for good |
 //! | an engine refuses to delete a volume | the leader asks again |
 //! | a route of another stack relies on a guard of the preview | the guard stays, with its secret |
@@ -51,9 +52,10 @@ use std::time::Duration;
 use crate::apply::{Rejection, check_deployment};
 use crate::command::Command;
 use crate::model::{
-    CreatedVolume, DeploymentId, ExpiryChange, Service, StackAction, StackBuild, StackInstance,
-    StackPhase, StackStep, Timestamp, is_of,
+    CreatedVolume, DeploymentId, ExpiryChange, OperationId, Service, StackAction, StackBuild,
+    StackInstance, StackPhase, StackStep, Timestamp, is_of,
 };
+use crate::operations::members::backup_record;
 use crate::state::State;
 use crate::{data::teardown, guards, volumes};
 
@@ -124,13 +126,27 @@ pub fn deletion(
     Ok(step(stack, StackAction::Delete { opens_routes }))
 }
 
+/// The commands that renew and end the lease of a backup; `None` if no stack's deletion would take the volume.
+#[must_use]
+pub fn backup_lease(state: &State, volume: &str, id: OperationId) -> Option<[Command; 2]> {
+    let volume = backup_record(state, volume).map_or(volume, |record| &record.name);
+    let stack = state.stacks().find(|stack| {
+        stack.phase != StackPhase::Deleted && stack.volumes.iter().any(|own| own.name == volume)
+    })?;
+    let renewal = StackAction::RenewBackup {
+        id: id.clone(),
+        volume: volume.to_owned(),
+    };
+    Some([renewal, StackAction::EndBackup(id)].map(|action| step(stack, action)))
+}
+
 /// The next steps for the instances that have ended.
 #[must_use]
 pub fn clean_up(state: &State, now: Timestamp) -> Vec<Command> {
     let next = |stack: &StackInstance| match stack.phase {
         StackPhase::Running => Vec::new(),
         StackPhase::Removed => Vec::from_iter(forget(state, stack, now)),
-        StackPhase::Deleting if is_busy(state, stack) => Vec::new(),
+        StackPhase::Deleting if is_busy(state, stack, now) => Vec::new(),
         StackPhase::Deleting | StackPhase::Deleted => tear_down(state, stack, now),
     };
     state.stacks().flat_map(next).collect()
@@ -155,10 +171,11 @@ fn tear_down(state: &State, stack: &StackInstance, now: Timestamp) -> Vec<Comman
     commands
 }
 
-/// Whether tasks of a stack that is being deleted may still run, or an operation has one of its volumes.
-fn is_busy(state: &State, stack: &StackInstance) -> bool {
+/// Whether tasks of a stack that is being deleted may still run, or an operation or a backup has one of its volumes.
+fn is_busy(state: &State, stack: &StackInstance, now: Timestamp) -> bool {
     let mut volumes = stack.volumes.iter();
     stopping(state, stack).next().is_some()
+        || stack.running_backup(now).is_some()
         || volumes.any(|volume| state.operation_on(&volume.name).is_some())
 }
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use swarmlet_integration_tests::{Host, busy, wait_until};
+use swarmlet_integration_tests::{Host, Image, busy, wait_until};
 
 use crate::cluster::{Cluster, LATER, script};
 
@@ -172,6 +172,41 @@ fn twenty_previews_leave_nothing_behind() -> Result<()> {
         "{sets}"
     );
     Ok(())
+}
+
+#[test]
+fn a_deletion_and_an_expiry_let_a_dump_finish() -> Result<()> {
+    let cluster = Cluster::with_image(&Image::python()?)?;
+    cluster.make_swarm(3)?;
+    let team = Team(&cluster);
+    let objects = team.objects()?;
+    team.run(
+        r#"cat >compose.yaml <<'END'
+services:
+  db: {image: python, init: true, command: busybox sleep 1000, volumes: ["data:/data"]}
+volumes: {data: }
+END"#,
+    )?;
+    // The dump lasts longer than a lease.
+    let printed = team.run(
+        r#"s stack deploy --resolve-image never --expires 10s pr
+        s volume backup pr_data pr.backup --dump 'busybox sleep 20; echo rows of pr' & first=$!
+        s stack deploy --resolve-image never shop
+        s volume backup shop_data shop.backup --dump ': >/data/begun; busybox sleep 20; echo rows of shop' & second=$!
+        s exec shop_db sh -c 'until test -e /data/begun; do busybox sleep 0.1; done'
+        s stack rm --volumes --yes shop
+        wait $first; wait $second
+        s volume export pr_data pr.backup; s volume export shop_data shop.backup"#,
+    )?;
+    for expected in [
+        "the backup of volume shop_data",
+        "shop_data  removed from host",
+        "rows of pr\n",
+        "rows of shop\n",
+    ] {
+        ensure!(printed.contains(expected), "{expected} is missing");
+    }
+    team.wait_for_objects(&objects)
 }
 
 #[test]

@@ -2,10 +2,15 @@
 
 use swarmlet_core::command::Command;
 use swarmlet_core::model::{
-    CreatedVolume, Expiry, Provenance, StackAction, StackInstance, StackPhase, StackStep,
+    BackupLease, CreatedVolume, Expiry, OperationId, Provenance, StackAction, StackInstance,
+    StackPhase, StackStep,
 };
 
 use super::*;
+
+fn lease_id() -> impl Strategy<Value = OperationId> {
+    any::<u128>().prop_map(OperationId::from_random)
+}
 
 fn deployment_id() -> impl Strategy<Value = DeploymentId> {
     any::<u128>().prop_map(DeploymentId::from_random)
@@ -181,6 +186,11 @@ pub(crate) fn stack() -> impl Strategy<Value = StackInstance> {
             node,
             identity,
         });
+    let backup = (lease_id(), text(), timestamp()).prop_map(|(id, volume, until)| BackupLease {
+        id,
+        volume,
+        until,
+    });
     let times = (timestamp(), option::of(timestamp()), timestamp());
     let phase = one_of(&[Running, Removed, Deleting, Deleted]);
     (
@@ -190,6 +200,7 @@ pub(crate) fn stack() -> impl Strategy<Value = StackInstance> {
         times,
         (option::of(expiry), any::<bool>()),
         vec(volume, 0..3),
+        vec(backup, 0..3),
     )
         .prop_map(
             |(
@@ -199,6 +210,7 @@ pub(crate) fn stack() -> impl Strategy<Value = StackInstance> {
                 (since, ended_at, built_until),
                 (expiry, began_as_preview),
                 volumes,
+                backups,
             )| StackInstance {
                 id,
                 name,
@@ -209,6 +221,7 @@ pub(crate) fn stack() -> impl Strategy<Value = StackInstance> {
                 expiry,
                 began_as_preview,
                 volumes,
+                backups,
             },
         )
 }
@@ -219,6 +232,8 @@ fn stack_action() -> impl Strategy<Value = StackAction> {
             .prop_map(|(renewed, remaining)| StackAction::CountDown { renewed, remaining }),
         any::<bool>().prop_map(|opens_routes| StackAction::Delete { opens_routes }),
         text().prop_map(StackAction::Keep),
+        (lease_id(), text()).prop_map(|(id, volume)| StackAction::RenewBackup { id, volume }),
+        lease_id().prop_map(StackAction::EndBackup),
         one_of(&[StackAction::Finish, StackAction::Forget]),
     ]
 }

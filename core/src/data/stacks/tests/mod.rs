@@ -108,9 +108,12 @@ fn a_clock_that_jumps_expires_nothing_and_new_leaders_continue_the_count() {
 #[test]
 fn a_count_from_before_a_renewal_is_refused() {
     let mut cluster = with_preview();
-    let mut countdown = Countdown::default();
-    assert_eq!(countdown.decide(&cluster.world.state, Duration::ZERO), []);
-    let expiry = countdown.decide(&cluster.world.state, HOUR).remove(0);
+    let (mut countdown, now) = (Countdown::default(), cluster.world.now);
+    assert_eq!(
+        countdown.decide(&cluster.world.state, Duration::ZERO, now),
+        []
+    );
+    let expiry = countdown.decide(&cluster.world.state, HOUR, now).remove(0);
     cluster.start("pr", PREVIEW, |_| {}).unwrap();
     assert_eq!(cluster.world.try_one(expiry), Err(Rejection::OutOfSequence));
 }
@@ -294,6 +297,74 @@ fn a_deletion_spares_a_volume_only_if_its_restore_succeeds() {
         cluster.run(20);
         assert_eq!(cluster.objects("pr"), left);
     }
+}
+
+fn lease_of_backup(cluster: &Cluster, number: u128) -> [Command; 2] {
+    backup_lease(
+        &cluster.world.state,
+        "pr_data",
+        OperationId::from_random(number),
+    )
+    .unwrap()
+}
+
+#[test]
+fn no_deletion_begins_until_the_last_backup_has_ended() {
+    for has_services in [true, false] {
+        let mut cluster = with_preview();
+        if !has_services {
+            cluster.remove_services("pr");
+        }
+        let losses = cluster.answer(Request::DeleteStack("pr"));
+        let leases = [1, 2].map(|number| lease_of_backup(&cluster, number));
+        for [renewal, _] in &leases {
+            cluster.world.ok(renewal.clone());
+        }
+        assert_eq!(cluster.answer(Request::DeleteStack("pr")), losses);
+        for [_, end] in leases {
+            let state = &cluster.world.state;
+            let command = deletion(state, find(state, "pr").unwrap(), ReliantRoutes::Refuse);
+            let refusal = Rejection::BackupRunning {
+                stack: "pr".to_owned(),
+                volume: "pr_data".to_owned(),
+            };
+            assert_eq!(cluster.world.try_one(command.unwrap()), Err(refusal));
+            cluster.world.ok(end);
+        }
+        cluster.delete("pr");
+        assert_eq!(cluster.objects("pr"), NOTHING);
+    }
+}
+
+#[test]
+fn an_expiry_waits_for_a_backup_but_not_for_a_manager_that_has_died() {
+    let mut cluster = with_preview();
+    cluster.wait(HOUR.checked_sub(Duration::from_secs(60)).unwrap());
+    let [renewal, _] = lease_of_backup(&cluster, 1);
+    for _ in 0..40 {
+        cluster.world.ok(renewal.clone());
+        cluster.run(3);
+    }
+    assert_eq!(cluster.objects("pr"), WHOLE);
+    cluster.run(30);
+    assert_eq!(cluster.objects("pr"), NOTHING);
+}
+
+#[test]
+fn a_backup_that_begins_during_the_deletion_keeps_the_volume_until_it_ends() {
+    let mut cluster = with_preview();
+    let [renewal, end] = lease_of_backup(&cluster, 1);
+    let state = &cluster.world.state;
+    let command = deletion(state, find(state, "pr").unwrap(), ReliantRoutes::Refuse);
+    cluster.world.ok(command.unwrap());
+    for _ in 0..10 {
+        cluster.world.ok(renewal.clone());
+        cluster.run(3);
+    }
+    assert_eq!(cluster.objects("pr_data"), ONLY_DATA);
+    cluster.world.ok(end);
+    cluster.run(10);
+    assert_eq!(cluster.objects("pr"), NOTHING);
 }
 
 #[test]
