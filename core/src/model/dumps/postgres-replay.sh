@@ -37,7 +37,8 @@ replay() {
     configure
     chown -R postgres ..
     chmod 700 .
-    su -s /bin/sh -c "'$program' start --pgdata '$PGDATA' --log ../log --silent" postgres </dev/null >/dev/null 2>&1 || true
+    su -s /bin/sh -c "'$program' start --pgdata '$PGDATA' --log ../log --silent" postgres </dev/null >../start 2>&1 ||
+        [ -e ../log ] || fail "cannot start PostgreSQL as the user postgres: $(tail -n 4 ../start)"
     while read -r pid 2>/dev/null <postmaster.pid && kill -0 "$pid" 2>/dev/null; do
         if grep '^ready' postmaster.pid >/dev/null; then return; fi
         sleep 1

@@ -3,7 +3,7 @@
 #
 # probe       prints where the WAL ends, for `Probe`
 # describe    prints what a replay must know, and the unlogged tables
-# base        prints a base
+# base        prints a base, if the image can replay it
 # replayed    checks the result of postgres-replay.sh, and prints the unlogged tables
 # replay-dump prints its dump
 # Users may drop the database `postgres`. CREATE DATABASE waits 5 s for sessions in its template, and these are brief.
@@ -83,6 +83,15 @@ describe() {
     print_unlogged
 }
 
+# Only the image of a base can replay it, so a later image would come too late.
+check_image() {
+    for directory in /usr/lib/postgresql/*/bin /usr/pgsql-*/bin; do PATH=$PATH:$directory; done
+    for program in pg_ctl pg_controldata pg_dumpall tar su chown chmod; do
+        command -v "$program" >/dev/null || fail "a restore would need $program, which the image lacks: add it to the image"
+    done
+    grep '^postgres:' /etc/passwd >/dev/null || fail "a restore would need the user postgres, which the image lacks: add it to the image"
+}
+
 # A prepared transaction would block the dump. DROP DATABASE hides its database long before it commits.
 check_replay() {
     [ "$(sql -c "SELECT pg_last_wal_replay_lsn() >= '$stop_end'")" = t ] || fail "the replay has ended before $stop_end"
@@ -96,7 +105,10 @@ check_replay() {
 case $1 in
 probe) probe ;;
 describe) describe ;;
-base) pg_basebackup --no-password --pgdata - --format tar --wal-method none --checkpoint fast --no-manifest --label swarmlet ;;
+base)
+    check_image
+    pg_basebackup --no-password --pgdata - --format tar --wal-method none --checkpoint fast --no-manifest --label swarmlet
+    ;;
 replayed) check_replay ;;
 replay-dump)
     pg_dumpall --no-password --clean --if-exists

@@ -27,6 +27,25 @@ fn postgresql_18_goes_back_in_time() -> Result<()> {
     goes_back_in_time(18)
 }
 
+#[test]
+fn an_image_that_cannot_replay_gets_no_base() -> Result<()> {
+    let shop = Shop::with_postgresql(17, 1)?;
+    shop.ok("swarmlet init --advertise-addr 10.0.0.1")?;
+    shop.deploy("postgres", "host1")?;
+    shop.ok(r#"swarmlet exec --user root shop_db sh -c 'while su=$(command -v su); do mv "$su" /su; hash -r; done'"#)?;
+    shop.ok("swarmlet cluster update --backup-to $PWD/sets; swarmlet cluster backups run")?;
+    shop.ok(&format!(
+        "swarmlet service update --label-add swarmlet.backup.shop_data={MARK} shop_db"
+    ))?;
+    shop.eventually("{ swarmlet doctor || true; } | grep 'would need su'")?;
+    shop.refused(
+        "swarmlet volume export shop_data --at 1s >/dev/null",
+        "no base",
+    )?;
+    shop.ok("swarmlet exec --user root shop_db mv /su /bin/su")?;
+    wait_for_base(&shop)
+}
+
 fn goes_back_in_time(version: u8) -> Result<()> {
     let shop = Shop::with_postgresql(version, 1)?;
     shop.ok("swarmlet init --advertise-addr 10.0.0.1")?;
