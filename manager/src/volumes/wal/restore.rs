@@ -367,6 +367,9 @@ impl Volumes {
         let ranges = catalog
             .map(|(_, catalog)| catalog.ranges())
             .unwrap_or_default();
+        done.summary += &format!(
+            " Until `swarmlet volume inspect {name}` lists a new range, --at cannot undo a further mistake."
+        );
         match ranges.iter().find(|range| (range.from..=range.to).contains(&held_at)) {
             Some(range) => {
                 done.summary += &format!(
