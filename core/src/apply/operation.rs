@@ -160,6 +160,9 @@ fn hand_over(
         let abandoned = volume::abandoned_by_restore(state, name, target);
         changed.extend(volume_report::give_up(state, name));
         let identity = &step.identities[name];
+        if let Some(kept_as) = &operation.kept_as {
+            super::stack::claim_replaced(state, name, target, kept_as);
+        }
         super::stack::follow_volume(state, name, target, identity);
         changed.extend(volume::give(state, change, name, target, identity));
         if operation.kind == OperationKind::Restore {

@@ -10,7 +10,7 @@
 //!
 //! | object | belongs to an instance if |
 //! |---|---|
-//! | a copy of a volume | a task of the instance was sent to a node without that volume, or a move or a restore has made the copy from such a one; and no other service has got it to write to. `apply` records its identity. |
+//! | a copy of a volume | a task of the instance was sent to a node without that volume, or a move or a restore has made the copy from such a one or has kept its files in it; and no other service has got it to write to. `apply` records its identity. |
 //! | a network, a secret or a config | it has the stack's label, and was created during the instance |
 //! | a stored image | the latest build of it was a command of the instance |
 //!

@@ -299,6 +299,43 @@ fn a_deletion_spares_a_volume_only_if_its_restore_succeeds() {
     }
 }
 
+#[test]
+fn what_a_restore_has_replaced_goes_with_the_volume() {
+    const KEPT: &str = "pr_data-before-1";
+    for is_own in [true, false] {
+        let mut cluster = with_preview();
+        if !is_own {
+            cluster.remove_services("pr");
+            cluster.deploy("pr", PREVIEW, |_| {});
+        }
+        let plan = operations::plan_restore(&cluster.world.state, "pr_data", None).unwrap();
+        let mut restore = plan.operation(OperationId::from_random(1), Operation::MAX_STOP);
+        restore.kept_as = Some(KEPT.to_owned());
+        cluster
+            .world
+            .ok(Command::BeginOperation(Box::new(restore.clone())));
+        for action in [Action::Hold, Action::Install, Action::Succeed] {
+            let mut step = restore.step(action);
+            if action == Action::Succeed {
+                let identity = cluster.disks[&(2, "pr_data".to_owned())].clone();
+                step.identities.insert("pr_data".to_owned(), identity);
+                cluster
+                    .disks
+                    .insert((2, KEPT.to_owned()), "kept".to_owned());
+            }
+            cluster.world.ok(Command::StepOperation(step));
+            cluster.run(5);
+        }
+        let answer = cluster.answer(Request::DeleteStack("pr")).concat();
+        assert_eq!(
+            answer.contains(&format!("{KEPT} on n2 are deleted")),
+            is_own
+        );
+        cluster.delete("pr");
+        assert_eq!(cluster.objects(KEPT).is_empty(), is_own);
+    }
+}
+
 fn lease_of_backup(cluster: &Cluster, number: u128) -> [Command; 2] {
     backup_lease(
         &cluster.world.state,
