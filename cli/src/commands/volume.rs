@@ -138,9 +138,15 @@ async fn give_up(name: &str, client: &Client) -> Result<()> {
         eprintln!("To get the data back, {backup}.");
     }
     if !holders.is_empty() {
+        // A host name has no space.
+        let node = if holders.contains(' ') {
+            "NODE"
+        } else {
+            &holders
+        };
         eprintln!(
-            "The old data is still on {holders}. To use it again, run `swarmlet volume use {name} NODE`. To delete \
-             it, run `swarmlet volume rm --node NODE {name}`."
+            "The old data is still on {holders}. To use it again, run `swarmlet volume use {name} {node}`. To delete \
+             it, run `swarmlet volume rm --node {node} {name}`."
         );
         let latest = records
             .iter()

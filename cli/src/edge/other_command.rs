@@ -112,7 +112,7 @@ const INSTEAD: &[(&str, &[&str], &str)] = &[
         "volume",
         &["prune"],
         "to list all volumes, use `swarmlet volume ls --copies`; to delete one that no service needs, use `swarmlet volume \
-         rm --node NODE VOLUME`",
+         rm VOLUME`",
     ),
     (
         "volume",
