@@ -61,7 +61,12 @@ async fn remove(client: &Client, removal: &Removal<'_>, args: &StackRmArgs) -> R
     let files = files_of(client, name).await?;
     let is_empty = services.is_empty() && networks.is_empty() && files.is_empty();
     if is_empty && args.volumes {
-        // A pipeline removes a preview that may have expired.
+        // A pipeline removes a preview that may have expired. It must notice a variable that is empty or wrong.
+        let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
+        ensure!(
+            !name.is_empty() && name.chars().all(is_allowed),
+            "{name:?} is not the name of a stack, so nothing was removed: see `swarmlet stack ls`"
+        );
         eprintln!("Stack {name} does not exist, so nothing was removed.");
         return Ok(());
     }

@@ -217,6 +217,8 @@ fn a_removed_stack_leaves_its_last_backup_until_its_set_is_removed() -> Result<(
     team.run(r#"deploy staging; s cluster update --backup-to "$PWD/backups" --backup-keep 1; s cluster backups run"#)?;
     let removed = team.run("s stack rm --volumes --yes staging; sleep 1; s cluster backups run")?;
     ensure!(removed.contains("are deleted; its last backup is from"));
+    let codes = r#"for name in staging "" feature/x; do s stack rm --volumes "$name" 2>/dev/null && echo 0 || echo $?; done"#;
+    ensure!(team.run(codes)? == "0\n1\n1\n");
     let sets = script(&cluster.hosts[0], "s cluster backups ls --quiet")?;
     let [old, new] = Vec::from_iter(sets.lines())[..] else {
         panic!("{sets}");
