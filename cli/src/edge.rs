@@ -150,7 +150,7 @@ fn run(cli: Cli) -> Result<ExitCode> {
         Command::Host(command) => return crate::host::run(command, &target),
         #[cfg(not(target_os = "linux"))]
         Command::Doctor { format } => {
-            return one_thread()?.block_on(commands::doctor::run(&target.chosen_hosts()?, format));
+            return one_thread()?.block_on(commands::doctor::run(&target, format));
         }
         Command::Completion(args) => completion(args.shell)?,
         Command::Lb(args) => match args.command {

@@ -16,7 +16,7 @@ use crate::args::Format;
 use crate::client::{call, read};
 use crate::output::counted;
 use crate::output::finding::{Finding, Level, report};
-use crate::remote::{Failure, Session, SshHost, connect, managers};
+use crate::remote::{Chosen, Failure, Session, SshHost, Target, connect, managers};
 
 /// Time for the login and all checks of a host. Each check has a deadline of a few seconds.
 const DEADLINE: Duration = Duration::from_secs(90);
@@ -28,22 +28,22 @@ const CLUSTER: &str = "cluster";
 ///
 /// # Errors
 /// There are no hosts, or the output cannot be written.
-pub(crate) async fn run(hosts: &[SshHost], format: Format) -> Result<ExitCode> {
-    if hosts.is_empty() {
+pub(crate) async fn run(target: &Target, format: Format) -> Result<ExitCode> {
+    let given = &target.chosen_hosts()?;
+    let are_saved = matches!(target.choose()?, Chosen::Saved(_));
+    if given.is_empty() {
         bail!(
             "there are no hosts to check: pass --host; to save hosts for all commands, use `swarmlet context use`"
         );
     }
-    let hosts = managers(hosts)
+    let hosts = managers(given)
         .await
         .map_err(|(host, failure)| anyhow!("cannot find the managers of {host}: {failure}"))?;
     let checks = distinct(&hosts).into_iter().map(|host| async move {
         let findings = check(host).await.unwrap_or_else(|failure| {
-            Some(vec![Finding::problem(
-                "host",
-                failure.reason,
-                failure.remedy,
-            )])
+            let forget = forgetting(host, given).filter(|_| are_saved);
+            let remedy = failure.remedy + &forget.unwrap_or_default();
+            Some(vec![Finding::problem("host", failure.reason, remedy)])
         });
         (host, findings)
     });
@@ -59,6 +59,18 @@ pub(crate) async fn run(hosts: &[SshHost], format: Format) -> Result<ExitCode> {
         all.push((CLUSTER.to_owned(), without_login(&restricted).await));
     }
     report(&combined(all), format)
+}
+
+/// The advice for a saved host that may be gone. `node rm` does not know which of the saved hosts a node is.
+fn forgetting(host: &SshHost, saved: &[SshHost]) -> Option<String> {
+    let others = saved.iter().filter(|other| *other != host);
+    let others = Vec::from_iter(others.map(SshHost::url));
+    (saved.contains(host) && !others.is_empty()).then(|| {
+        format!(
+            "; if you have removed it from the cluster, run `swarmlet context use {}`",
+            others.join(" ")
+        )
+    })
 }
 
 /// What the leader knows, for hosts whose key can only connect to the daemon.
@@ -162,6 +174,15 @@ fn combined(hosts: Vec<(String, Vec<Finding>)>) -> Vec<Finding> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_saved_host_can_be_forgotten_unless_it_is_the_last() {
+        let hosts = ["dev@a", "dev@b", "c"].map(|host| host.parse::<SshHost>().unwrap());
+        let advice = forgetting(&hosts[1], &hosts).unwrap();
+        assert!(advice.ends_with("`swarmlet context use ssh://dev@a ssh://c`"));
+        assert_eq!(forgetting(&hosts[0], &hosts[..1]), None);
+        assert_eq!(forgetting(&hosts[0], &hosts[1..]), None);
+    }
 
     #[test]
     fn each_problem_is_listed_once_with_its_host() {

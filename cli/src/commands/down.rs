@@ -83,6 +83,7 @@ pub(crate) async fn run(args: DownArgs, target: &Target) -> Result<ExitCode> {
             return Ok(ExitCode::FAILURE);
         }
     }
+    let ends_cluster = client.is_some() && rest.is_empty();
     let failures = match client {
         Some(client) if !rest.is_empty() => leave(&mut found, &client).await,
         _ => {
@@ -92,7 +93,13 @@ pub(crate) async fn run(args: DownArgs, target: &Target) -> Result<ExitCode> {
     };
     let failed = |host: &SshHost| failures.iter().any(|(failed, _)| *failed == host);
     let gone = hosts.iter().copied().filter(|host| !failed(host));
-    forget(&file, saved, &gone.collect::<Vec<_>>())?;
+    let is_saved = saved.as_ref().is_some_and(|saved| saved.cluster == cluster);
+    if ends_cluster && is_saved && failures.is_empty() {
+        // The other saved hosts were removed from the cluster earlier.
+        file.remove()?;
+    } else {
+        forget(&file, saved, &gone.collect::<Vec<_>>())?;
+    }
     if failures.is_empty() {
         return Ok(ExitCode::SUCCESS);
     }

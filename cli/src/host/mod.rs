@@ -42,9 +42,8 @@ pub(crate) fn run(command: HostCommand, target: &Target) -> Result<ExitCode> {
             ),
             (true, None) => {}
             (false, _) => {
-                let hosts = target.chosen_hosts()?;
-                if !hosts.is_empty() {
-                    return one_thread()?.block_on(commands::doctor::run(&hosts, args.format));
+                if !target.chosen_hosts()?.is_empty() {
+                    return one_thread()?.block_on(commands::doctor::run(target, args.format));
                 }
             }
         }
