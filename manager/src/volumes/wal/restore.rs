@@ -367,9 +367,6 @@ impl Volumes {
         let ranges = catalog
             .map(|(_, catalog)| catalog.ranges())
             .unwrap_or_default();
-        done.summary += &format!(
-            " Until `swarmlet volume inspect {name}` lists a new range, --at cannot undo a further mistake."
-        );
         match ranges.iter().find(|range| (range.from..=range.to).contains(&held_at)) {
             Some(range) => {
                 done.summary += &format!(
@@ -381,5 +378,8 @@ impl Volumes {
                 "the last commits before the restore were not archived, so --at cannot undo it: keep the earlier data".to_owned(),
             ),
         }
+        done.summary += &format!(
+            " Until `swarmlet volume inspect {name}` lists a new range, --at cannot undo a further mistake."
+        );
     }
 }

@@ -105,9 +105,7 @@ fn undo_a_dropped_table(shop: &Shop) -> Result<()> {
     ensure!(shop.sql("SELECT id FROM orders WHERE id > 0")?.trim() == "1");
     shop.eventually("swarmlet volume ls --copies | grep shop_data-before-")?;
 
-    let undo = summary
-        .split('`')
-        .find(|part| part.starts_with("swarmlet volume restore"));
+    let undo = summary.split('`').find(|part| part.contains(" --at "));
     shop.ok(&format!("{} --yes", undo.context("no way back")?))?;
     shop.eventually(&format!(
         "{PSQL} shop -c 'TABLE later' | grep 'written since'"
