@@ -43,6 +43,7 @@ fn lost_firewall_rules_are_a_problem_and_an_update_keeps_the_working_task() -> R
     for (flush, stops_starts) in [
         ("nft flush ruleset", true),
         ("iptables -F; iptables -X", true),
+        ("iptables -t nat -F; iptables -t nat -X", true),
         ("iptables -t nat -F", false),
     ] {
         cluster.all_answer(80)?;

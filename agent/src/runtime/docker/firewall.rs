@@ -50,16 +50,18 @@ const CANNOT_CONNECT: &str = "Docker cannot connect the container, because its f
 
 const MASQUERADE_OPTION: &str = "com.docker.network.bridge.enable_ip_masquerade";
 
-/// Two kinds of rule that every version of Docker has for its networks. The trial restores neither.
+/// What every version of Docker has for its networks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct FoundRules {
     forwards: bool,
+    /// Any program may have such a rule, and a start that fails for a missing chain leaves one.
     masquerades: bool,
+    has_nat_chain: bool,
 }
 
 impl FoundRules {
     /// The jump to DOCKER-USER does not count: it stays after a switch to nftables, and users restore it with their rules.
-    fn of(forward: &str, postrouting: &str) -> Self {
+    fn of(forward: &str, postrouting: &str, has_nat_chain: bool) -> Self {
         let jumps = |rules: &str, targets: [&str; 2]| {
             let mut words = rules.split(" -j ").skip(1);
             words.any(|rest| {
@@ -71,6 +73,7 @@ impl FoundRules {
         Self {
             forwards: jumps(forward, ["DOCKER", "DOCKER-FORWARD"]),
             masquerades: jumps(postrouting, ["MASQUERADE", "SNAT"]),
+            has_nat_chain,
         }
     }
 }
@@ -89,7 +92,9 @@ impl Trial {
         let is_missing = match self {
             Self::LacksChain => true,
             Self::WritesRules(needed) => {
-                (needed.forwards && !found.forwards) || (needed.masquerades && !found.masquerades)
+                (needed.forwards && !found.forwards)
+                    || (needed.masquerades && !found.masquerades)
+                    || (needed.has_nat_chain && !found.has_nat_chain)
             }
             Self::WritesNone => false,
         };
@@ -124,9 +129,10 @@ impl DockerRuntime {
         }
         self.firewall.is_monitored.store(true, Ordering::Relaxed);
         let mut last = self.firewall.trial.lock().await;
-        let (Some(forward), Some(postrouting)) = (
+        let (Some(forward), Some(postrouting), Some(nat_chain)) = (
             list("filter", "FORWARD").await,
             list("nat", "POSTROUTING").await,
+            list("nat", "DOCKER").await,
         ) else {
             return FirewallRules::Unknown;
         };
@@ -135,9 +141,10 @@ impl DockerRuntime {
         let found = FoundRules::of(
             &forward.unwrap_or_default(),
             &postrouting.unwrap_or_default(),
+            nat_chain.is_some(),
         );
         last.take_if(|(before, _)| *before != found);
-        if found.forwards && found.masquerades {
+        if found.forwards && found.masquerades && found.has_nat_chain {
             return FirewallRules::Intact;
         }
         if last.is_none() {
@@ -187,6 +194,7 @@ impl DockerRuntime {
         let options = default.map(|network| network.options.unwrap_or_default());
         Ok(Trial::WritesRules(FoundRules {
             forwards: options.is_some(),
+            has_nat_chain: true,
             masquerades: options.is_some_and(|options| {
                 options
                     .get(MASQUERADE_OPTION)
@@ -285,6 +293,7 @@ mod tests {
             Trial::WritesRules(FoundRules {
                 forwards,
                 masquerades,
+                has_nat_chain: true,
             })
         };
         for (forward, postrouting, trial, expected) in [
@@ -299,9 +308,13 @@ mod tests {
             (DOCKER_20, "", needs(true, false), Intact),
             (USER_ONLY, "", needs(false, false), Intact),
         ] {
-            let found = FoundRules::of(forward, postrouting);
+            let found = FoundRules::of(forward, postrouting, true);
             assert_eq!(trial.verdict(found), expected, "{found:?} {trial:?}");
         }
+        // `iptables -t nat -F; iptables -t nat -X`, and a rule of another network
+        let found = FoundRules::of(DOCKER_28, NAT, false);
+        assert_eq!(needs(true, true).verdict(found), Missing);
+        assert_eq!(Trial::WritesNone.verdict(found), Intact);
     }
 
     #[test]
