@@ -167,7 +167,7 @@ pub enum Rejection {
     },
     /// The target still has the data of an earlier operation on these volumes.
     #[error(
-        "the node is still cleaning up after an earlier restore or move of {0}: try again, or see the leader's log"
+        "the node is still cleaning up after an earlier restore or move of {0}: try again; if that lasts, `swarmlet doctor` shows why"
     )]
     OperationUntidy(String),
     /// The copy is the one that tasks use.
