@@ -26,6 +26,7 @@ PATRONI_PORT = 8008
 STUCK_AFTER_SECONDS = 60
 # A primary hands over below two WAL segments. Its successor needs much more, so that the role does not go back and forth.
 FULL_BELOW_BYTES, SPACE_FROM_BYTES = 32 << 20, 256 << 20
+STOP_ON_FULL_DISK_SECONDS = 10
 
 
 def is_empty() -> bool:
@@ -69,7 +70,17 @@ def leave_full_disk(candidates: set[str]) -> None:
             if get(candidate, PORT, "/space")[0] == 200:
                 print(f"the disk is full: handing over to {candidate}")
                 command = ["patronictl", "switchover", "--force", "--leader", NAME, "--candidate", candidate]
-                subprocess.run(["timeout", "60", *command], stdout=subprocess.DEVNULL)
+                subprocess.run(["timeout", str(STOP_ON_FULL_DISK_SECONDS), *command], stdout=subprocess.DEVNULL)
+
+
+def abort_slow_stop() -> None:
+    """A clean stop can hang on a full disk, and Patroni would wait twice for `primary_stop_timeout`."""
+    status = DATA / "postmaster.pid"
+    with suppress(OSError):
+        is_stopping = status.read_text().split()[-1:] == ["stopping"]
+        if is_stopping and time.time() - status.stat().st_mtime > STOP_ON_FULL_DISK_SECONDS and not has_space():
+            print("the disk is full, and PostgreSQL does not stop: aborting it")
+            subprocess.run(["pg_ctl", "stop", "--mode=immediate", "--timeout=10", "--silent"])
 
 
 def create_database() -> None:
@@ -167,6 +178,7 @@ def watch_until_stuck(patroni: subprocess.Popen[bytes]) -> None:
 
         if primary == NAME and not details.get("pause"):
             leave_full_disk(synchronous & streaming)
+        abort_slow_stop()
         if not primary or details.get("pause") or NAME in (primary, *synchronous, *streaming):
             progress = Progress()
         elif progress.is_stuck(primary) and DATA.exists() and has_space() and can_copy(primary):

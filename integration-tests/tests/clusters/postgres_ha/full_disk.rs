@@ -1,6 +1,9 @@
 //! The disk of the primary fills up.
 
-use std::{thread, time::Duration};
+use std::{
+    thread,
+    time::{Duration, Instant},
+};
 
 use anyhow::{Context, Result};
 use swarmlet_integration_tests::{measured::noted, wait_until};
@@ -35,6 +38,28 @@ fn a_primary_with_a_full_disk_hands_over_to_a_standby_with_space() {
     database.wait_until_healthy().unwrap();
     clients.check_rows().unwrap();
     assert_eq!(database.primary().unwrap().name, standby.name);
+}
+
+#[test]
+fn a_stop_that_hangs_on_a_full_disk_is_aborted() {
+    let database = Database::start(4).unwrap();
+    let clients = Clients::start(&database).unwrap();
+    let old = database.primary().unwrap();
+    let pause_a_session = r#"psql app -c 'SELECT pg_sleep(600)' >/dev/null 2>&1 &
+        sleeper="SELECT pid FROM pg_stat_activity WHERE wait_event = 'PgSleep'"
+        for _ in $(seq 100); do kill -STOP "$(psql app -Atc "$sleeper")" && exit; sleep 0.2; done; false"#;
+    old.exec(&["sh", "-c", pause_a_session]).unwrap();
+
+    leave_free(&old, 20).unwrap();
+    let began = Instant::now();
+    database.wait_for_successor(&old).unwrap();
+    // Patroni alone takes 80 s.
+    assert!(began.elapsed() < Duration::from_secs(60));
+    assert!(old.logs().unwrap().contains("does not stop: aborting it"));
+
+    free(&old).unwrap();
+    database.wait_until_healthy().unwrap();
+    clients.check_rows().unwrap();
 }
 
 fn synchronous(database: &Database) -> Result<Member<'_>> {
