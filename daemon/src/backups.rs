@@ -200,8 +200,9 @@ fn describe(backup: &Backup) -> v1::RestoreClusterResponse {
             .get(name)
             .map(|remark| format!("; {remark}"))
             .unwrap_or_default();
+        let wal = swarmlet_core::wal::status(state, name).map_or("", |_| " and its later WAL");
         Some(format!(
-            "load the dump of {time} into the empty service {service}{other}"
+            "load the dump of {time}{wal} into the empty service {service}{other}"
         ))
     }));
     v1::RestoreClusterResponse {

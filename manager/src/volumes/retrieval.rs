@@ -114,8 +114,8 @@ impl Volumes {
         drop(lock.take(Action::Succeed, Phase::Succeeded).await);
         let (files, bytes, host) = (file_count(added.files), size(added.bytes), &source.hostname);
         let summary = format!(
-            "Added {files} ({bytes}) to volume {name} from its copy on {host}. Check them, then delete that copy with \
-             `swarmlet volume rm --node {host} {name}`."
+            "Added {files} ({bytes}) to volume {name} from its copy on {host}. After a power cut, the newest ones can be \
+             empty. Check them, then delete that copy with `swarmlet volume rm --node {host} {name}`."
         );
         Ok(VolumeDone::new(summary, Vec::new()))
     }

@@ -146,8 +146,8 @@ pub fn plan_live_backup<'a>(state: &'a State, name: &str) -> Result<&'a Node, Re
 pub fn plan_path_restore<'a>(state: &'a State, name: &str) -> Result<(Plan, &'a Node), Refused> {
     refuse(database_in(state, name).map(|database| {
         format!(
-            "volume {name} has the data of {}, and single files would damage that database: restore without --path, or \
-             get the data with `swarmlet volume export {name} >FILE`",
+            "volume {name} has the data of {}, and single files would damage that database: restore the whole volume, \
+             or get the data with `swarmlet volume export {name} >FILE`",
             database.name
         )
     }))?;
