@@ -98,7 +98,9 @@ impl Check<'_> {
             })
         };
         let refused = deploy("")?;
-        let has_advice = refused.stderr.contains("swarmlet volume restore");
+        let has_advice = refused
+            .stderr
+            .contains("`swarmlet cp ./site/. large_web:/srv`");
         ensure!(refused.code == Some(1) && has_advice, "{refused:?}");
         deploy(":ro")?.success()?;
         all_read("page 7")?;
