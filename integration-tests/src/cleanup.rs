@@ -11,11 +11,8 @@
 //!   process; see [`remove_dead_runs`].
 
 use std::{
-    collections::{HashMap, HashSet},
-    env,
-    fs::{self, File},
-    io,
-    os::unix::fs::MetadataExt,
+    collections::HashSet,
+    env, fs, io,
     path::{Path, PathBuf},
     time::Duration,
 };
@@ -62,11 +59,7 @@ pub fn remove_run(directory: &Path) -> Result<()> {
         .file_name()
         .and_then(|name| name.to_str())
         .context("no run's directory")?;
-    // What SSH starts has no mark, and may appear after the last marked process of its host was found.
-    let networks = hold_networks(&remaining(run)?);
-    let find = || remaining_in(run, networks.keys().copied().collect());
-    kill_until_gone(&format!("processes of run {run}"), find)?;
-    drop(networks);
+    kill_until_gone(&format!("processes of run {run}"), || remaining(run))?;
     for group in control_groups(&control_group(run))? {
         // A process that is ending keeps its group until its last thread has released its memory.
         let what = format!("the removal of {}", group.display());
@@ -107,20 +100,6 @@ pub fn remove_dead_runs() -> Result<()> {
 ///
 /// If `/proc` cannot be read.
 pub fn remaining(run: &str) -> Result<Vec<Process>> {
-    remaining_in(run, HashSet::new())
-}
-
-/// Opens the network namespaces of processes, so that no other run's namespace gets one of their numbers.
-fn hold_networks(processes: &[Process]) -> HashMap<u64, File> {
-    let open = |process: &Process| {
-        let file = File::open(format!("/proc/{}/ns/net", process.pid.as_raw_nonzero())).ok()?;
-        let number = file.metadata().ok()?.ino();
-        (process.network == Some(number)).then_some((number, file))
-    };
-    processes.iter().filter_map(open).collect()
-}
-
-fn remaining_in(run: &str, known_networks: HashSet<u64>) -> Result<Vec<Process>> {
     let all = processes()?;
     let own = getpid();
     // Network namespaces outside of the run. A marked process is in one of these until
@@ -135,7 +114,6 @@ fn remaining_in(run: &str, known_networks: HashSet<u64>) -> Result<Vec<Process>>
         .iter()
         .filter(marked)
         .filter_map(|process| process.network)
-        .chain(known_networks)
         .filter(|network| !outside.contains(network))
         .collect();
     let grouped = grouped(&control_group(run))?;

@@ -15,11 +15,15 @@ use std::{
 
 use anyhow::{Context, Result};
 use rustix::{
-    process::Pid,
+    process::{Pid, getpid},
     thread::{LinkNameSpaceType, move_into_link_name_space},
 };
 
-use crate::{Output, cleanup::RUN_VARIABLE, command, process, wait_until};
+use crate::{
+    Output,
+    cleanup::{RUN_VARIABLE, kill_until_gone},
+    command, process, wait_until,
+};
 
 /// Time limit for commands that configure the network.
 const COMMAND_LIMIT: Duration = Duration::from_secs(30);
@@ -191,6 +195,20 @@ impl Namespace {
 
 impl Drop for Namespace {
     fn drop(&mut self) {
+        // What SSH has started lacks the run's mark. Only while the holder lives does the number mean this namespace.
+        if matches!(self.holder.try_wait(), Ok(None)) {
+            let (network, spared) = (Some(self.network()), [self.holder(), getpid()]);
+            let find = || {
+                let mut all = process::processes()?;
+                all.retain(|one| {
+                    one.network == network && !one.zombie && !spared.contains(&one.pid)
+                });
+                Ok(all)
+            };
+            if let Err(error) = kill_until_gone("the processes of a namespace", find) {
+                eprintln!("hosts: {error:#}");
+            }
+        }
         // This fails only if the process has already ended.
         let _ = self.holder.kill();
         let _ = self.holder.wait();

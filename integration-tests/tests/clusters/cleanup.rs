@@ -49,11 +49,10 @@ fn nothing_stays_behind() {
             host.run("hostname", &[]).unwrap().success().unwrap().trim(),
             host.name()
         );
-        // A daemon that has left its parent and its session.
-        host.run("sh", &["-c", "setsid sleep infinity >/dev/null 2>&1 &"])
-            .unwrap()
-            .success()
-            .unwrap();
+        // Daemons that have left their parent and their session. One has lost its environment, as under SSH.
+        let daemons =
+            "for env in '' 'env -i'; do $env setsid sleep infinity >/dev/null 2>&1 & done";
+        host.run("sh", &["-c", daemons]).unwrap().success().unwrap();
     }
     // With engine and shim gone, a container is nobody's descendant.
     for name in ["dockerd", "containerd", "containerd-shim"] {
