@@ -1,0 +1,146 @@
+//! Deletions that meet a restore or a backup.
+
+use super::*;
+
+#[test]
+fn a_deletion_spares_a_volume_only_if_its_restore_succeeds() {
+    let success = &[Action::Hold, Action::Install, Action::Succeed][..];
+    for (restore_is_first, actions, left) in [
+        (true, success, &ONLY_DATA[..]),
+        (false, success, &ONLY_DATA),
+        (true, &[Action::Abort], &NOTHING),
+        (false, &[Action::Abort], &NOTHING),
+    ] {
+        let mut cluster = with_preview();
+        let state = &cluster.world.state;
+        let plan = operations::plan_restore(state, "pr_data", None).unwrap();
+        let restore = plan.operation(OperationId::from_random(1), Operation::MAX_STOP);
+        let mut commands = [
+            deletion(state, find(state, "pr").unwrap(), ReliantRoutes::Refuse).unwrap(),
+            Command::BeginOperation(Box::new(restore.clone())),
+        ];
+        if restore_is_first {
+            commands.reverse();
+        }
+        for command in commands {
+            cluster.world.ok(command);
+        }
+        for &action in actions {
+            let mut step = restore.step(action);
+            if action == Action::Succeed {
+                let (name, identity) = ("pr_data".to_owned(), "restored".to_owned());
+                cluster.disks.insert((2, name.clone()), identity.clone());
+                step.identities.insert(name, identity);
+            }
+            cluster.world.ok(Command::StepOperation(step));
+            cluster.run(5);
+        }
+        cluster.run(20);
+        assert_eq!(cluster.objects("pr"), left);
+    }
+}
+
+#[test]
+fn what_a_restore_has_replaced_goes_with_the_volume() {
+    const KEPT: &str = "pr_data-before-1";
+    for is_own in [true, false] {
+        let mut cluster = with_preview();
+        if !is_own {
+            cluster.remove_services("pr");
+            cluster.deploy("pr", PREVIEW, |_| {});
+        }
+        let plan = operations::plan_restore(&cluster.world.state, "pr_data", None).unwrap();
+        let mut restore = plan.operation(OperationId::from_random(1), Operation::MAX_STOP);
+        restore.kept_as = Some(KEPT.to_owned());
+        cluster
+            .world
+            .ok(Command::BeginOperation(Box::new(restore.clone())));
+        for action in [Action::Hold, Action::Install, Action::Succeed] {
+            let mut step = restore.step(action);
+            if action == Action::Succeed {
+                let identity = cluster.disks[&(2, "pr_data".to_owned())].clone();
+                step.identities.insert("pr_data".to_owned(), identity);
+                cluster
+                    .disks
+                    .insert((2, KEPT.to_owned()), "kept".to_owned());
+            }
+            cluster.world.ok(Command::StepOperation(step));
+            cluster.run(5);
+        }
+        let answer = cluster.answer(Request::DeleteStack("pr")).concat();
+        assert_eq!(
+            answer.contains(&format!("{KEPT} on n2 are deleted")),
+            is_own
+        );
+        cluster.delete("pr");
+        assert_eq!(cluster.objects(KEPT).is_empty(), is_own);
+    }
+}
+
+fn lease_of_backup(cluster: &Cluster, number: u128) -> [Command; 2] {
+    backup_lease(
+        &cluster.world.state,
+        "pr_data",
+        OperationId::from_random(number),
+    )
+    .unwrap()
+}
+
+#[test]
+fn no_deletion_begins_until_the_last_backup_has_ended() {
+    for has_services in [true, false] {
+        let mut cluster = with_preview();
+        if !has_services {
+            cluster.remove_services("pr");
+        }
+        let losses = cluster.answer(Request::DeleteStack("pr"));
+        let leases = [1, 2].map(|number| lease_of_backup(&cluster, number));
+        for [renewal, _] in &leases {
+            cluster.world.ok(renewal.clone());
+        }
+        assert_eq!(cluster.answer(Request::DeleteStack("pr")), losses);
+        for [_, end] in leases {
+            let state = &cluster.world.state;
+            let command = deletion(state, find(state, "pr").unwrap(), ReliantRoutes::Refuse);
+            let refusal = Rejection::BackupRunning {
+                stack: "pr".to_owned(),
+                volume: "pr_data".to_owned(),
+            };
+            assert_eq!(cluster.world.try_one(command.unwrap()), Err(refusal));
+            cluster.world.ok(end);
+        }
+        cluster.delete("pr");
+        assert_eq!(cluster.objects("pr"), NOTHING);
+    }
+}
+
+#[test]
+fn an_expiry_waits_for_a_backup_but_not_for_a_manager_that_has_died() {
+    let mut cluster = with_preview();
+    cluster.wait(HOUR.checked_sub(Duration::from_secs(60)).unwrap());
+    let [renewal, _] = lease_of_backup(&cluster, 1);
+    for _ in 0..40 {
+        cluster.world.ok(renewal.clone());
+        cluster.run(3);
+    }
+    assert_eq!(cluster.objects("pr"), WHOLE);
+    cluster.run(30);
+    assert_eq!(cluster.objects("pr"), NOTHING);
+}
+
+#[test]
+fn a_backup_that_begins_during_the_deletion_keeps_the_volume_until_it_ends() {
+    let mut cluster = with_preview();
+    let [renewal, end] = lease_of_backup(&cluster, 1);
+    let state = &cluster.world.state;
+    let command = deletion(state, find(state, "pr").unwrap(), ReliantRoutes::Refuse);
+    cluster.world.ok(command.unwrap());
+    for _ in 0..10 {
+        cluster.world.ok(renewal.clone());
+        cluster.run(3);
+    }
+    assert_eq!(cluster.objects("pr_data"), ONLY_DATA);
+    cluster.world.ok(end);
+    cluster.run(10);
+    assert_eq!(cluster.objects("pr"), NOTHING);
+}
