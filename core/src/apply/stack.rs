@@ -323,35 +323,39 @@ pub(super) fn spare_volumes(state: &mut State, names: &[String]) {
 
 /// Claims the volume in which a restore keeps what it has replaced. Call it before the record changes.
 pub(super) fn claim_replaced(state: &mut State, name: &str, node: &NodeId, kept_as: &str) {
-    let record = state.volume(name).filter(|record| record.node == *node);
-    let Some(record) = record.cloned() else {
-        return;
-    };
-    for stack in state.stacks.values_mut() {
-        if stack.volumes.iter().any(|own| own.is_recorded_in(&record)) {
-            let volume = CreatedVolume {
-                name: kept_as.to_owned(),
-                node: node.clone(),
-                identity: None,
-            };
-            add(stack, volume);
-        }
+    if state
+        .volume(name)
+        .is_some_and(|record| record.node == *node)
+    {
+        let copy = CreatedVolume {
+            name: kept_as.to_owned(),
+            node: node.clone(),
+            identity: None,
+        };
+        add_to_owners(state, name, &copy);
     }
 }
 
 /// Passes the claim on a volume to the copy that a move or a restore has made. Call it before the record changes.
 pub(super) fn follow_volume(state: &mut State, name: &str, node: &NodeId, identity: &str) {
-    let Some(record) = state.volume(name).filter(|_| !identity.is_empty()).cloned() else {
+    if !identity.is_empty() {
+        let copy = CreatedVolume {
+            name: name.to_owned(),
+            node: node.clone(),
+            identity: Some(identity.to_owned()),
+        };
+        add_to_owners(state, name, &copy);
+    }
+}
+
+/// Gives a copy to each instance that owns the recorded copy of the volume `name`.
+fn add_to_owners(state: &mut State, name: &str, copy: &CreatedVolume) {
+    let Some(record) = state.volume(name).cloned() else {
         return;
     };
     for stack in state.stacks.values_mut() {
         if stack.volumes.iter().any(|own| own.is_recorded_in(&record)) {
-            let volume = CreatedVolume {
-                name: name.to_owned(),
-                node: node.clone(),
-                identity: Some(identity.to_owned()),
-            };
-            add(stack, volume);
+            add(stack, copy.clone());
         }
     }
 }
