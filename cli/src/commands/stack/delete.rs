@@ -1,6 +1,5 @@
 //! `stack rm --volumes`. The leader deletes the stack; this command asks, and shows the progress.
 
-use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
@@ -8,7 +7,6 @@ use anyhow::{Result, bail, ensure};
 use swarmlet_core::model::{StackInstance, StackPhase};
 use swarmlet_core::state::State;
 use swarmlet_proto::v1::{self, AssessedAction};
-use tonic::Code;
 
 use super::remove::{LOOK, name_silent_hosts};
 use crate::client::{Client, call, repeat};
@@ -59,37 +57,10 @@ pub(super) async fn delete(stack: &StackInstance, asked: Deletion, client: &Clie
             id: id.to_owned(),
             allow_unguarded: asked.allow_unguarded,
         };
-        begin(&request, name, client).await?;
+        repeat(async || call(client.control().delete_stack(request.clone())).await).await?;
     }
     follow(stack, objects, client).await?;
     report("stack", name, &"removed")
-}
-
-/// Asks the leader until no backup is in the way. An interruption before that leaves the stack as it is.
-async fn begin(request: &v1::DeleteStackRequest, name: &str, client: &Client) -> Result<()> {
-    let wait = Wait::open(format!("the leader to remove stack {name}"));
-    loop {
-        let is_conflict = Cell::new(false);
-        let ask = async || {
-            let answer = client.control().delete_stack(request.clone()).await;
-            is_conflict.set(matches!(&answer, Err(status) if status.code() == Code::Aborted));
-            answer
-        };
-        match repeat(async || call(ask()).await).await {
-            Err(_) if is_conflict.get() => {}
-            answer => return Ok(answer.map(drop)?),
-        }
-        // Each refusal is an entry in the log, so the leases are read instead.
-        loop {
-            tokio::time::sleep(LOOK).await;
-            let listed = repeat(async || client.stack(&request.id).await).await?;
-            let stack = listed.instance.as_ref();
-            match stack.and_then(|stack| stack.running_backup(listed.now)) {
-                Some(backup) => wait.is_for(format!("the backup of volume {}", backup.volume)),
-                None => break,
-            }
-        }
-    }
 }
 
 /// Reports each object when it is gone.

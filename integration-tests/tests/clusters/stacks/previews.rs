@@ -194,12 +194,14 @@ END"#,
         s stack deploy --resolve-image never shop
         s volume backup shop_data shop.backup --dump ': >/data/begun; busybox sleep 20; echo rows of shop' & second=$!
         s exec shop_db sh -c 'until test -e /data/begun; do busybox sleep 0.1; done'
-        s stack rm --volumes --yes shop
+        s stack rm --volumes --yes shop || echo exit $?
         wait $first; wait $second
+        for _ in 1 2 3 4 5; do s stack rm --volumes --yes shop && break; sleep 1; done
         s volume export pr_data pr.backup; s volume export shop_data shop.backup"#,
     )?;
     for expected in [
-        "the backup of volume shop_data",
+        "a backup of volume shop_data is running",
+        "exit 1\n",
         "shop_data  removed from host",
         "rows of pr\n",
         "rows of shop\n",
