@@ -71,15 +71,15 @@ async fn a_feature_waits_for_all_nodes_and_an_old_one_that_returns_gets_no_tasks
 
     let old = old.turn_to(&[&manager]);
     old.is_ready(&manager).await;
-    let told = until("every node is told", async || {
-        let problem = new.seen.lock().unwrap().problems.first().cloned()?;
-        Some(NodeProblem::try_from(problem).unwrap().to_string())
+    // These agents try no ports, so the killed one counted as cut off. That problem may be listed for a moment longer.
+    until("every node is told of the old version", async || {
+        let problems = new.seen.lock().unwrap().problems.clone();
+        problems
+            .into_iter()
+            .map(|problem| NodeProblem::try_from(problem).unwrap().to_string())
+            .find(|told| told.contains("does not support --lb-policy source-hash"))
     })
     .await;
-    assert!(
-        told.contains("does not support --lb-policy source-hash"),
-        "{told}"
-    );
     manager.scale("ng", 8).await;
     manager.runs(8).await;
     assert_eq!(old.seen.lock().unwrap().tasks.len(), 0);
