@@ -124,7 +124,7 @@ impl Volumes {
         output: W,
     ) -> Result<(W, BackupNote, VolumeDone)> {
         let (state, at) = (self.free(&request.name).await?, self.raft.now());
-        let _lease = self.lease_for_backup(&state, &request.name).await?;
+        let lease = self.lease_for_backup(&state, &request.name).await?;
         let copied = match &request.dump {
             Some(dump) => {
                 let (task, volume) = dump_source(&state, &request.name)?;
@@ -160,6 +160,9 @@ impl Volumes {
         };
         let (writer, mut done) = (copied.writer, copied.done);
         let (output, summary) = blocking(move || writer.finish().map_err(failed)).await?;
+        if let Some(lease) = lease {
+            lease.end().await;
+        }
         let (name, stored) = (&request.name, size(summary.bytes));
         done.summary = format!(
             "Backed up volume {name}: {}; {stored} with SHA-256 {}.",

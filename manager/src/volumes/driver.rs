@@ -16,6 +16,7 @@ use swarmlet_core::state::State;
 use swarmlet_proto::v1;
 use swarmlet_proto::v1::volume_data_client::VolumeDataClient;
 use tokio::sync::oneshot;
+use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tonic::{Code, Status};
@@ -37,6 +38,20 @@ const TIDY_WAIT: Duration = Duration::from_secs(30);
 
 /// How long an operation waits for a load or a backup. It then fails: half a load is worse than a late backup.
 const BUSY_WAIT: Duration = Duration::from_secs(600);
+
+/// The lease of a running backup. Dropping it ends the lease in the background.
+pub(super) struct HeldLease {
+    guard: DropGuard,
+    keeper: JoinHandle<Option<()>>,
+}
+
+impl HeldLease {
+    /// Waits until the log has the end, so that the user's next command can delete the stack.
+    pub(super) async fn end(self) {
+        drop(self.guard);
+        drop(timeout(ATTEMPT_WAIT, self.keeper).await);
+    }
+}
 
 /// An operation that this manager drives. Dropping it aborts the operation, unless that is being installed.
 pub(super) struct Driven {
@@ -110,16 +125,20 @@ impl Volumes {
         self.applied(version).await.map(|()| driven)
     }
 
-    /// Keeps the volume's stack from being deleted until the result is dropped.
-    pub(super) async fn lease_for_backup(&self, state: &State, name: &str) -> Result<DropGuard> {
+    /// Keeps the volume's stack from being deleted until the result is ended or dropped.
+    pub(super) async fn lease_for_backup(
+        &self,
+        state: &State,
+        name: &str,
+    ) -> Result<Option<HeldLease>> {
         let id = OperationId::from_random(random::bits().map_err(failed)?);
-        let dropped = CancellationToken::new();
         let Some([renewal, end]) = stacks::backup_lease(state, name, id) else {
-            return Ok(dropped.drop_guard());
+            return Ok(None);
         };
+        let dropped = CancellationToken::new();
         let (volumes, has_ended) = (self.clone(), dropped.clone());
         let (proposed, is_proposed) = oneshot::channel();
-        tokio::spawn(self.stop.clone().run_until_cancelled_owned(async move {
+        let keeper = tokio::spawn(self.stop.clone().run_until_cancelled_owned(async move {
             // A cluster that accepts no renewal deletes nothing either, so the backup continues.
             drop(volumes.propose(renewal.clone()).await);
             let _ = proposed.send(());
@@ -128,9 +147,9 @@ impl Volumes {
             }
             drop(volumes.propose(end).await);
         }));
-        let lease = dropped.drop_guard();
+        let guard = dropped.drop_guard();
         drop(timeout(ATTEMPT_WAIT, is_proposed).await);
-        Ok(lease)
+        Ok(Some(HeldLease { guard, keeper }))
     }
 
     /// Proposes a command, and waits until the state of this manager has it.

@@ -34,7 +34,7 @@
 //! | its host was removed, and joins again | the same, for [`AWAITS_HOSTS`] |
 //! | a host answers, but its daemon does not | a single writer may still run there, so the deletion waits |
 //! | a move or a restore runs | the deletion waits |
-//! | a backup runs | it has a [lease](crate::model::BackupLease), and the deletion does not begin |
+//! | a backup runs | it has a [lease](crate::model::BackupLease), so the command is refused, and an expiry waits |
 //! | … or begins during the deletion | the volumes stay until it ends |
 //! | a restore of a volume succeeds during the deletion | the volume is kept for good |
 //! | an engine refuses to delete a volume | the leader asks again |

@@ -196,7 +196,7 @@ END"#,
         s exec shop_db sh -c 'until test -e /data/begun; do busybox sleep 0.1; done'
         s stack rm --volumes --yes shop || echo exit $?
         wait $first; wait $second
-        for _ in 1 2 3 4 5; do s stack rm --volumes --yes shop && break; sleep 1; done
+        s stack rm --volumes --yes shop
         s volume export pr_data pr.backup; s volume export shop_data shop.backup"#,
     )?;
     for expected in [
