@@ -6,7 +6,7 @@
 pub(crate) mod computer;
 mod top;
 
-use std::{thread, time::Duration};
+use std::{fs, thread, time::Duration};
 
 use anyhow::{Context, Result, ensure};
 use computer::Computer;
@@ -23,6 +23,9 @@ use crate::{
 
 /// The hosts as in the documentation. The SSH configuration of the computer has their addresses.
 pub(crate) const HOSTS: [&str; 3] = ["ubuntu@10.0.0.1", "ubuntu@10.0.0.2", "ubuntu@10.0.0.3"];
+
+/// An address in the test's network that no host has.
+const LOST_HOST: &str = "ubuntu@10.99.0.9";
 
 /// The daemon's state on [`ready_machines`]. The engine mounts files from it, and shares `/dev` with the machine.
 pub(crate) const STATE: &str = "/dev/shm/state";
@@ -386,7 +389,15 @@ fn remove_cluster(machines: &[Machine<'_>], computer: &Computer<'_>) -> Result<(
                 .contains("the data of volume rows is only on"),
         "{unanswered:?}"
     );
-    let removed = computer.swarmlet(&["down", "--yes"])?;
+    // A host that was lost and removed is still saved.
+    let context = "configuration/swarmlet/context.json";
+    let saved = fs::read_to_string(computer.directory().join(context))?;
+    let with_lost = format!(r#"{}", "ssh://{LOST_HOST}"#, HOSTS[2]);
+    computer.write(context, &saved.replace(HOSTS[2], &with_lost))?;
+    let report = computer.swarmlet(&["doctor"])?;
+    let forget = format!("`swarmlet context use ssh://{}`", HOSTS.join(" ssh://"));
+    ensure!(report.stdout.contains(&forget), "{report:?}");
+    let removed = computer.swarmlet(&[&["down", "--yes"], &HOSTS[..]].concat())?;
     noted(
         "`swarmlet down` of three hosts",
         &format!("{:.3?}", removed.took),
