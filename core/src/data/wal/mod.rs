@@ -241,21 +241,24 @@ pub(crate) fn deadlines(state: &State) -> impl Iterator<Item = Timestamp> {
 }
 
 fn delays_stop(state: &State, task: &Task, now: Timestamp) -> bool {
-    let Some((service, draining)) = state.service(&task.service).zip(task.draining) else {
+    task.draining.is_some_and(|draining| {
+        now < draining.since.after(STOP_WITHIN) && needs_last_check(state, task, draining.since)
+    })
+}
+
+/// Whether a task that stops at `since` would take commits with it that are not archived.
+pub(crate) fn needs_last_check(state: &State, task: &Task, since: Timestamp) -> bool {
+    let is_marked = |service: &&Service| service.spec.continuous_sources().next().is_some();
+    let Some(service) = state.service(&task.service).filter(is_marked) else {
         return false;
     };
-    if service.spec.continuous_sources().next().is_none()
-        || now >= draining.since.after(STOP_WITHIN)
-    {
-        return false;
-    }
     task.volumes().iter().any(|name| {
         let is_replaced = state
             .operation_on(name)
             .is_some_and(|operation| operation.kind == OperationKind::Restore);
         let cursor = status(state, name).and_then(|status| status.cursor.as_ref());
         (service.removing || service.spec.mode.replicas() == Some(0) || is_replaced)
-            && cursor.is_some_and(|cursor| cursor.time < draining.since)
+            && cursor.is_some_and(|cursor| cursor.time < since)
             && matches!(source(state, name), Ok(Some((source, _))) if source.id == task.id)
     })
 }

@@ -6,7 +6,7 @@ use super::*;
 use crate::backup_sets::Entry;
 use crate::findings::{self, FindingLevel};
 use crate::losses::{RefusalKind, Request, assess};
-use crate::model::{CONTINUOUS_MARK, RestorableRange, TaskSpec};
+use crate::model::{CONTINUOUS_MARK, PortSpec, RestorableRange, TaskSpec};
 use crate::operations::members::tests::{claim, replicated};
 use crate::testing::{World, ingress, node_id, service_id, spec, volume};
 use crate::{backup_schedule, drain, schema};
@@ -313,8 +313,12 @@ fn a_listing_notices_each_gap_once() {
 
 /// A running database `db` with the marked volume `data`, and a schedule.
 fn cluster(status: WalStatus) -> World {
+    cluster_with(vec![ingress(5432, 5432)], status)
+}
+
+fn cluster_with(ports: Vec<PortSpec>, status: WalStatus) -> World {
     let (mut world, mut db) = (World::new(2), spec("db", 1));
-    db.ports = vec![ingress(5432, 5432)];
+    db.ports = ports;
     db.task.containers[0].mounts = vec![volume("data")];
     db.labels.insert(
         "swarmlet.backup.data".to_owned(),
@@ -397,6 +401,39 @@ fn a_database_that_stops_waits_briefly_for_its_last_check() {
         assert_eq!(
             has_stopped, stops,
             "archived: {is_archived}, after {seconds} s"
+        );
+    }
+}
+
+#[test]
+fn a_database_without_a_balancer_waits_only_for_its_last_check() {
+    for (is_removed, is_archived) in [(false, false), (false, true), (true, false), (true, true)] {
+        let status = WalStatus {
+            cursor: Some(WalCursor::default()),
+            ..WalStatus::default()
+        };
+        let mut world = cluster_with(Vec::new(), status);
+        let id = world.members().remove(0).id;
+        let runs = |world: &World| world.state.task(&id).unwrap().desired == TaskState::Running;
+        if is_removed {
+            world.ok(Command::RemoveService { id: service_id(1) });
+        } else {
+            world.scale(1, 0);
+        }
+        world.settle();
+        assert!(runs(&world), "removed: {is_removed}");
+
+        if is_archived {
+            let mut schedule = world.state.backup_schedule().unwrap().clone();
+            schedule.wal[0].cursor.as_mut().unwrap().time = world.now;
+            world.ok(backup_schedule::command(&world.state, Some(schedule)));
+        } else {
+            world.pass(STOP_WITHIN);
+        }
+        world.settle();
+        assert!(
+            !runs(&world),
+            "removed: {is_removed}, archived: {is_archived}"
         );
     }
 }

@@ -23,10 +23,12 @@ use crate::model::{
     Version,
 };
 use crate::state::State;
-use crate::{liveness, notices};
+use crate::{endpoints, liveness, notices};
 
 /// How long a balancer is awaited after a dead node would have become unknown. Any healthy balancer is faster.
 pub const ACKNOWLEDGE_WITHIN: Duration = Duration::from_secs(2);
+
+const NO_CONNECTIONS: &str = "no balancer sends connections to it any more";
 
 /// The last report of each node's balancer. Only the leader has them; after a change of leader, nodes report
 /// again.
@@ -106,6 +108,12 @@ fn drained(
         let cause = "a member of a service with a primary does not wait for its connections";
         return Some((Effect::Stopped, cause.to_owned()));
     }
+    // It drains only for its last WAL. No table has changed, so no balancer would acknowledge one.
+    if service.is_some_and(|service| service.spec.continuous_sources().next().is_some())
+        && !endpoints::is_routable(state, task)
+    {
+        return Some((Effect::Stopped, NO_CONNECTIONS.to_owned()));
+    }
     let drain = Drain {
         task: &task.id,
         since: draining.since,
@@ -129,7 +137,7 @@ fn drained(
         return None;
     }
     let cause = if !balancers.contains(&Balancer::Busy) {
-        "no balancer sends connections to it any more"
+        NO_CONNECTIONS
     } else if now.since(draining.since) >= drain_timeout(service) {
         "its connections did not close within the drain timeout"
     } else if notices::is_last_call(state, task, now) {

@@ -58,6 +58,7 @@ use crate::one_off;
 use crate::random::Random;
 use crate::scheduler::{dependencies, displacement, is_awaited};
 use crate::state::State;
+use crate::wal;
 
 pub use global::nowhere;
 pub(crate) use global::takes_part;
@@ -160,7 +161,7 @@ impl Pass<'_> {
         self.decisions.push(Decision::new(command, effect, cause));
     }
 
-    /// Stops a task. If balancers use it, it is drained first.
+    /// Stops a task. If balancers use it, or a continuous backup lacks its last commits, it is drained first.
     fn stop(&mut self, task: &Task, cause: impl fmt::Display) {
         if task.draining.is_some() || task.desired > TaskState::Running {
             return;
@@ -171,7 +172,10 @@ impl Pass<'_> {
         if has_role {
             self.stopped_member = Some(task.service.clone());
         }
-        if has_role || endpoints::is_routable(self.state, task) {
+        if has_role
+            || endpoints::is_routable(self.state, task)
+            || wal::needs_last_check(self.state, task, self.now)
+        {
             self.decide(Command::DrainTask { id }, Effect::Drained, cause);
         } else {
             let desired = TaskState::Shutdown;
