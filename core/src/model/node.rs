@@ -11,7 +11,7 @@ use super::Cidr;
 use super::id::NodeId;
 use super::lifecycle::Lifecycle;
 use super::ports::{PortMode, PortSpec, Protocol};
-use super::problem::{DiskUser, Problem, ProblemKind};
+use super::problem::{DiskUser, Impairment, Problem, ProblemKind};
 use super::resources::Resources;
 use super::time::{Timestamp, Version};
 
@@ -64,6 +64,12 @@ impl Node {
     pub fn has_full_disk(&self) -> bool {
         let mut kinds = self.problems.iter().map(|problem| &problem.kind);
         kinds.any(|kind| matches!(kind, ProblemKind::Disk { user, .. } if *user != DiskUser::Mount))
+    }
+
+    /// Whether its engine has lost its chains in the firewall. Running tasks continue, but most new ones cannot start.
+    pub(crate) fn lacks_engine_chains(&self) -> bool {
+        let mut kinds = self.problems.iter().map(|problem| &problem.kind);
+        kinds.any(|kind| matches!(kind, ProblemKind::Impaired(found) if found.duty == Impairment::ENGINE_CHAINS))
     }
 
     /// Whether other nodes reach its host although its heartbeats have stopped. Its containers may then still run.

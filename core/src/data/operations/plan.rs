@@ -5,9 +5,8 @@ use std::time::Duration;
 
 use crate::backup_schedule::mounts_of;
 use crate::model::{
-    Availability, Impairment, Node, NodeId, NodeState, Operation, OperationId, OperationKind,
-    OperationPhase, ProblemKind, Role, RuntimeKind, Service, Task, TaskState, Timestamp, Version,
-    Volume, volume_name_fault,
+    Availability, Node, NodeId, NodeState, Operation, OperationId, OperationKind, OperationPhase,
+    Role, RuntimeKind, Service, Task, TaskState, Timestamp, Version, Volume, volume_name_fault,
 };
 use crate::rules::members::{MemberVolumes, hinders_stop};
 use crate::state::State;
@@ -432,11 +431,7 @@ fn check_restartable(state: &State, name: &str, node: &Node) -> Result<(), Refus
 }
 
 fn check_engine_starts(node: &Node) -> Result<(), Refused> {
-    let mut kinds = node.problems.iter().map(|problem| &problem.kind);
-    let lacks_chains = kinds.any(
-        |kind| matches!(kind, ProblemKind::Impaired(found) if found.duty == Impairment::ENGINE_CHAINS),
-    );
-    refuse(lacks_chains.then(|| {
+    refuse(node.lacks_engine_chains().then(|| {
         format!(
             "the volume's tasks would not start again, because {} has lost Docker's firewall rules: first repair it as \
              advised by `swarmlet doctor`",

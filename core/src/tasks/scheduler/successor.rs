@@ -23,7 +23,7 @@ use crate::state::{Load, State};
 /// What keeps a task from starting, other than the lack of a node. It may have come up after the task was placed.
 pub(crate) fn start_obstacle(state: &State, task: &Task) -> Option<String> {
     let Some(node) = task.node.as_ref().and_then(|id| state.node(id)) else {
-        return lost_blob(state, task);
+        return lost_blob(state, task).or_else(|| lost_chains(state, task));
     };
     let host = &node.description.hostname;
     if !node.is_ready() {
@@ -178,4 +178,74 @@ fn lost_blob(state: &State, task: &Task) -> Option<String> {
         "no available node has blob {} of its image or of a directory: see `swarmlet doctor`",
         lost.short()
     ))
+}
+
+/// A node checks its firewall when it prepares a task. For one that needs the place of its predecessor, that is too late.
+fn lost_chains(state: &State, task: &Task) -> Option<String> {
+    let old = state
+        .tasks_in(&task.service, task.slot)
+        .find(|old| old.status.state == TaskState::Running)?;
+    let node = state.node(old.node.as_ref()?)?;
+    node.lacks_engine_chains().then(|| {
+        format!(
+            "{} has lost Docker's firewall rules: see `swarmlet doctor`",
+            node.description.hostname
+        )
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::command::Command;
+    use crate::model::{Impairment, PortMode, Problem, ProblemKind, ServiceMode, ServiceSpec};
+    use crate::testing::{World, ingress, node_id, spec};
+
+    #[test]
+    fn a_task_keeps_its_place_until_the_engine_can_start_a_successor() {
+        let edits: [fn(&mut ServiceSpec); 3] = [
+            |web| web.task.placement.max_replicas = 1,
+            |web| web.ports[0].mode = PortMode::Host,
+            |web| (web.mode, web.ports[0].mode) = (ServiceMode::Global {}, PortMode::Host),
+        ];
+        for (number, edit) in edits.into_iter().enumerate() {
+            let (mut world, mut web) = (World::new(1), spec("web", 1));
+            web.ports = vec![ingress(80, 80)];
+            edit(&mut web);
+            world.create(1, web);
+            world.settle();
+            world.run_all();
+            let old = world.members().remove(0);
+            let kind = ProblemKind::Impaired(Impairment {
+                duty: Impairment::ENGINE_CHAINS.to_owned(),
+                failure: String::new(),
+                reason: String::new(),
+                remedy: String::new(),
+            });
+            let report = |problems| Command::ReportProblems {
+                id: node_id(1),
+                problems,
+            };
+            world.ok(report(vec![Problem {
+                since: world.now,
+                kind,
+            }]));
+            world.update(1, |web| {
+                web.task.containers[0].image = "whoami:2".to_owned()
+            });
+            world.settle();
+            assert!(
+                world.members().contains(&old),
+                "{number}: {:?}",
+                world.lines()
+            );
+
+            world.ok(report(Vec::new()));
+            world.settle();
+            assert!(
+                !world.members().contains(&old),
+                "{number}: {:?}",
+                world.lines()
+            );
+        }
+    }
 }
