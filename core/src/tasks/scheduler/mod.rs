@@ -259,7 +259,8 @@ fn place<'a>(
         });
         let Some(index) = found else {
             let refusals = trees.with_skipped(state, task, &refusals);
-            let reason = successor::wait_of_member(state, task)
+            let reason = successor::lost_chains(state, task)
+                .or_else(|| successor::wait_of_member(state, task))
                 .unwrap_or_else(|| explain(state, &refusals, share.limit.as_ref(), &home, &plain));
             decisions.extend(wait(task, reason, Effect::Refused));
             continue;

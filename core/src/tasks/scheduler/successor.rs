@@ -181,12 +181,12 @@ fn lost_blob(state: &State, task: &Task) -> Option<String> {
 }
 
 /// A node checks its firewall when it prepares a task. For one that needs the place of its predecessor, that is too late.
-fn lost_chains(state: &State, task: &Task) -> Option<String> {
+pub(super) fn lost_chains(state: &State, task: &Task) -> Option<String> {
     let old = state
         .tasks_in(&task.service, task.slot)
         .find(|old| old.status.state == TaskState::Running)?;
     let node = state.node(old.node.as_ref()?)?;
-    node.lacks_engine_chains().then(|| {
+    (node.lacks_engine_chains() && fits_in_place_of(state, task, old)).then(|| {
         format!(
             "{} has lost Docker's firewall rules: see `swarmlet doctor`",
             node.description.hostname
@@ -237,6 +237,16 @@ mod tests {
                 world.members().contains(&old),
                 "{number}: {:?}",
                 world.lines()
+            );
+            let reasons = Vec::from_iter(
+                world
+                    .state
+                    .tasks()
+                    .filter_map(|task| task.status.error.as_deref()),
+            );
+            assert_eq!(
+                reasons,
+                ["n1 has lost Docker's firewall rules: see `swarmlet doctor`"]
             );
 
             world.ok(report(Vec::new()));
