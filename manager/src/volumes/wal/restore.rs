@@ -375,7 +375,8 @@ impl Volumes {
                 );
             }
             None => done.warnings.push(
-                "the last commits before the restore were not archived, so --at cannot undo it: keep the earlier data".to_owned(),
+                format!("the continuous backup ends before the restore started, so it may lack the last commits: keep the earlier data; \
+                 `swarmlet volume inspect {name}` lists the times that --at can return to")
             ),
         }
         done.summary += &format!(
