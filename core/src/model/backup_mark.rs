@@ -214,6 +214,11 @@ impl ServiceSpec {
         labels.filter_map(|(name, _)| name.strip_prefix(BACKUP_LABEL))
     }
 
+    /// Whether the WAL of one of its mounts is archived.
+    pub(crate) fn has_continuous_backup(&self) -> bool {
+        self.continuous_sources().next().is_some()
+    }
+
     /// The sources of the mounts that need no backup.
     pub(crate) fn skipped_sources(&self) -> impl Iterator<Item = &str> {
         let labels = self.labels.keys();

@@ -14,7 +14,7 @@ pub const FEATURES: &[Feature] = &[
         name: "`x-backup: postgres-continuous`",
         schema: 6,
         is_used: |asked| match asked {
-            Asked::Service(spec) => spec.continuous_sources().next().is_some(),
+            Asked::Service(spec) => spec.has_continuous_backup(),
             Asked::Command(Command::SetBackupSchedule { schedule, .. }) => schedule
                 .as_ref()
                 .is_some_and(|schedule| !schedule.wal.is_empty()),

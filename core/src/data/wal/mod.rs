@@ -248,7 +248,7 @@ fn delays_stop(state: &State, task: &Task, now: Timestamp) -> bool {
 
 /// Whether a task that stops at `since` would take commits with it that are not archived.
 pub(crate) fn needs_last_check(state: &State, task: &Task, since: Timestamp) -> bool {
-    let is_marked = |service: &&Service| service.spec.continuous_sources().next().is_some();
+    let is_marked = |service: &&Service| service.spec.has_continuous_backup();
     let Some(service) = state.service(&task.service).filter(is_marked) else {
         return false;
     };

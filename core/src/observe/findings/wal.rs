@@ -83,7 +83,7 @@ pub(super) fn find(state: &State, now: Timestamp) -> Vec<Finding> {
 fn without_destination(state: &State) -> Option<Finding> {
     let mut services =
         crate::backup_schedule::scheduling(state).filter(|_| state.backup_schedule().is_none());
-    let service = services.find(|service| service.spec.continuous_sources().next().is_some())?;
+    let service = services.find(|service| service.spec.has_continuous_backup())?;
     Some(
         Warning
             .of(

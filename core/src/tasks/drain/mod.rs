@@ -109,7 +109,7 @@ fn drained(
         return Some((Effect::Stopped, cause.to_owned()));
     }
     // It drains only for its last WAL. No table has changed, so no balancer would acknowledge one.
-    if service.is_some_and(|service| service.spec.continuous_sources().next().is_some())
+    if service.is_some_and(|service| service.spec.has_continuous_backup())
         && !endpoints::is_routable(state, task)
     {
         return Some((Effect::Stopped, NO_CONNECTIONS.to_owned()));
