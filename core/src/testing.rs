@@ -7,9 +7,9 @@ use crate::command::{Command, Proposal};
 use crate::decision::Decision;
 use crate::fixtures;
 use crate::model::{
-    Availability, ContainerStatus, Node, NodeId, NodeSpec, NodeState, Notice, NoticeKind, PortMode,
-    PortSpec, Protocol, ServiceId, ServiceMode, ServiceSpec, Task, TaskId, TaskPort, TaskState,
-    TaskStatus, Timestamp, Version,
+    Availability, ContainerStatus, Impairment, Node, NodeId, NodeSpec, NodeState, Notice,
+    NoticeKind, PortMode, PortSpec, Problem, ProblemKind, Protocol, ServiceId, ServiceMode,
+    ServiceSpec, Task, TaskId, TaskPort, TaskState, TaskStatus, Timestamp, Version,
 };
 use crate::round::{Heard, Rounds};
 use crate::state::State;
@@ -230,6 +230,20 @@ impl World {
             state,
             message: String::new(),
         });
+    }
+
+    /// Makes a failed duty the only problem of a node.
+    #[track_caller]
+    pub(crate) fn impair(&mut self, number: u8, duty: &str) {
+        let kind = ProblemKind::Impaired(Impairment {
+            duty: duty.to_owned(),
+            failure: String::new(),
+            reason: String::new(),
+            remedy: String::new(),
+        });
+        let (id, since) = (node_id(number), self.now);
+        let problems = vec![Problem { since, kind }];
+        self.ok(Command::ReportProblems { id, problems });
     }
 
     #[track_caller]

@@ -368,17 +368,8 @@ fn a_task_is_not_stopped_for_a_node_whose_engine_cannot_start_it() {
         ("engine-firewall", false),
     ] {
         let mut world = world(|_| {});
-        let kind = ProblemKind::Impaired(Impairment {
-            duty: duty.to_owned(),
-            failure: String::new(),
-            reason: String::new(),
-            remedy: String::new(),
-        });
-        for id in [1, 2].map(node_id) {
-            let (since, kind) = (world.now, kind.clone());
-            let problems = vec![Problem { since, kind }];
-            world.ok(Command::ReportProblems { id, problems });
-        }
+        world.impair(1, duty);
+        world.impair(2, duty);
         let refusals = [
             plan_backup(&world.state, "data").is_err(),
             plan_restore(&world.state, "data", None).is_err(),

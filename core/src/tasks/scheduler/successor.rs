@@ -197,7 +197,7 @@ pub(super) fn lost_chains(state: &State, task: &Task) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use crate::command::Command;
-    use crate::model::{Impairment, PortMode, Problem, ProblemKind, ServiceMode, ServiceSpec};
+    use crate::model::{Impairment, PortMode, ServiceMode, ServiceSpec};
     use crate::testing::{World, ingress, node_id, spec};
 
     #[test]
@@ -215,20 +215,7 @@ mod tests {
             world.settle();
             world.run_all();
             let old = world.members().remove(0);
-            let kind = ProblemKind::Impaired(Impairment {
-                duty: Impairment::ENGINE_CHAINS.to_owned(),
-                failure: String::new(),
-                reason: String::new(),
-                remedy: String::new(),
-            });
-            let report = |problems| Command::ReportProblems {
-                id: node_id(1),
-                problems,
-            };
-            world.ok(report(vec![Problem {
-                since: world.now,
-                kind,
-            }]));
+            world.impair(1, Impairment::ENGINE_CHAINS);
             world.update(1, |web| {
                 web.task.containers[0].image = "whoami:2".to_owned()
             });
@@ -249,7 +236,8 @@ mod tests {
                 ["n1 has lost Docker's firewall rules: see `swarmlet doctor`"]
             );
 
-            world.ok(report(Vec::new()));
+            let (id, problems) = (node_id(1), Vec::new());
+            world.ok(Command::ReportProblems { id, problems });
             world.settle();
             assert!(
                 !world.members().contains(&old),
