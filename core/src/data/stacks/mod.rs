@@ -5,7 +5,7 @@
 //!                      `stack rm --volumes` ┘                 ─▶ teardown ─▶ Finish ─▶ nodes delete copies ─▶ Forget
 //! ```
 //!
-//! Only the leader removes anything, so an expiry and a command take the same path, and a client may vanish once it has begun.
+//! Only the leader removes anything, so an expiry and a command take the same path, and a client may vanish at any time.
 //! Each step names the [`StackInstance`], so none reaches a later stack of the same name.
 //!
 //! | object | belongs to an instance if |

@@ -3,6 +3,7 @@
 //! A task stops once every balancer uses a table that gives the task no new connections, and the task's
 //! connections have ended. Both conditions have a deadline, so that an unreachable node cannot delay the stop for
 //! ever: a balancer that still sends connections there finds the port closed and chooses another endpoint.
+//! A database may also drain only to hand over its last WAL (`data/wal`); no balancer is awaited for it then.
 //! Idle connections between containers are not reported (`network/src/outbound/activity.rs`).
 //!
 //! | node | its balancer counts as |

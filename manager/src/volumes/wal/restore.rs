@@ -374,10 +374,10 @@ impl Volumes {
                     range.to
                 );
             }
-            None => done.warnings.push(
-                format!("the continuous backup ends before the restore started, so it may lack the last commits: keep the earlier data; \
-                 `swarmlet volume inspect {name}` lists the times that --at can return to")
-            ),
+            None => done.warnings.push(format!(
+                "the continuous backup ends before the restore started, so it may lack the last commits: keep the earlier \
+                 data; `swarmlet volume inspect {name}` lists the times that --at can return to"
+            )),
         }
         done.summary += &format!(
             " Until `swarmlet volume inspect {name}` lists a new range, --at cannot undo a further mistake."
