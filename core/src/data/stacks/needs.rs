@@ -7,7 +7,7 @@ use crate::data::teardown::{self, Remains};
 use crate::images::plain_name;
 use crate::model::{
     MountKind, Node, Part, Placeholder, ServiceSpec, StackChange, StackInstance, StackPhase,
-    StoredFile, Timestamp, is_of, template,
+    StoredFile, StoredImage, Timestamp, is_of, template,
 };
 use crate::rules::file;
 use crate::state::State;
@@ -24,7 +24,7 @@ pub(crate) fn owned<'a>(state: &'a State, stack: &StackInstance) -> Remains<'a> 
     let images = state.images().filter(|image| {
         image.built_by.as_ref().is_some_and(|build| {
             build.stack == stack.name && (stack.since..=stack.built_until).contains(&build.began_at)
-        })
+        }) && !is_image_of_base(state, image)
     });
     let records = state.volumes().filter(|record| {
         stack
@@ -45,6 +45,18 @@ pub(crate) fn owned<'a>(state: &'a State, stack: &StackInstance) -> Remains<'a> 
             .filter(|(_, copy)| identities.contains(&(&copy.name, &copy.identity)))
             .collect(),
     }
+}
+
+/// Such an image is a part of a continuous backup, which outlasts its stack.
+fn is_image_of_base(state: &State, image: &StoredImage) -> bool {
+    let archives = state
+        .backup_schedule()
+        .into_iter()
+        .flat_map(|schedule| &schedule.wal);
+    let mut containers = archives
+        .flat_map(|status| &status.images)
+        .flat_map(|spec| &spec.containers);
+    containers.any(|container| container.image == image.reference())
 }
 
 /// Splits the objects of an instance whose services are removed: those to remove, and those to keep, each with a service

@@ -213,6 +213,27 @@ fn what_the_rollback_of_another_stack_needs_stays() {
 }
 
 #[test]
+fn a_deletion_ends_although_a_continuous_backup_keeps_the_image() {
+    let mut cluster = Cluster::new();
+    cluster.deploy("shop", ExpiryChange::Renew, |_| {});
+    let world = &mut cluster.world;
+    let (image, mut of_base) = (world.state.images().next().unwrap(), spec("base", 1));
+    of_base.task.containers[0].image = image.reference();
+    of_base.task.containers[0].stored_image = Some(image.content.clone());
+    let settings = backup_schedule::Settings {
+        destination: "/backups".parse().ok(),
+        ..Default::default()
+    };
+    let mut schedule = backup_schedule::configured(None, &settings, world.now).unwrap();
+    schedule.wal_entry("shop_data", world.now).images = vec![(*of_base.task).clone()];
+    world.ok(backup_schedule::command(&world.state, Some(schedule)));
+
+    cluster.delete("shop");
+    assert_eq!(cluster.objects("shop"), ["shop_db:latest"]);
+    assert_eq!(cluster.world.state.stacks().count(), 0);
+}
+
+#[test]
 fn each_node_and_slot_loses_its_volume() {
     for (mode, source) in [
         (ServiceMode::Global {}, "pr_data"),
