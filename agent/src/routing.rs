@@ -308,6 +308,10 @@ impl Router {
         }
         self.offer(&mut tables, &mut own, &mut offered).await;
         loop {
+            // The balancer may have had this version before, and then has nothing new to report.
+            if std::mem::take(&mut offered.is_unreported) {
+                from_sink.mark_changed();
+            }
             tokio::select! {
                 () = stop.cancelled() => return,
                 changed = tables.changed() => {
@@ -315,8 +319,6 @@ impl Router {
                         return;
                     }
                     self.offer(&mut tables, &mut own, &mut offered).await;
-                    // The balancer may have had this version before, and then has nothing new to report.
-                    from_sink.mark_changed();
                 }
                 Ok(()) = own.changed() => self.offer(&mut tables, &mut own, &mut offered).await,
                 changed = from_sink.changed() => {
@@ -441,6 +443,8 @@ struct Offered {
     version: u64,
     tasks: Arc<BTreeSet<TaskId>>,
     routed: Option<RoutedTable>,
+    /// Whether the sink's report must still be compared with this table.
+    is_unreported: bool,
     /// Set while the sink refuses a later table.
     refused: Option<Alarm>,
 }
@@ -448,6 +452,7 @@ struct Offered {
 impl Offered {
     fn accepted(&mut self, table: &Table, routed: RoutedTable) {
         self.refused = None;
+        self.is_unreported = true;
         self.routed = Some(routed);
         self.version = table.version.0;
         self.tasks = Arc::new(

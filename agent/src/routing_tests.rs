@@ -235,8 +235,9 @@ impl TableSink for FakeSink {
                 *refusals -= 1;
                 return Err(SinkError("not yet".to_owned()));
             }
-            self.reports
-                .send_modify(|report| report.version = table.version);
+            self.reports.send_if_modified(|report| {
+                std::mem::replace(&mut report.version, table.version) != table.version
+            });
             self.applied.lock().unwrap().push(table);
             Ok(())
         }
@@ -317,6 +318,25 @@ async fn tables_are_offered_until_taken_and_kept_on_disk() {
     for part in parts {
         part.await.unwrap();
     }
+}
+
+/// The daemon has started again. Its balancer is adopted late, and has nothing new to report.
+#[tokio::test(start_paused = true)]
+async fn a_table_that_the_balancer_already_has_is_acknowledged_after_a_refusal() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = Store::open(dir.path()).unwrap();
+    let sink = FakeSink::new(3);
+    sink.reports.send_modify(|report| report.version = 3);
+    let (worker, router) = parts(&store, FakeRuntime::new(), Vec::new(), sink);
+    let (_tables, table_in) = watch::channel(Some(Arc::new(table(3, Vec::new()))));
+    let (reports, mut acknowledged) = watch::channel(SinkReport::default());
+    let stop = CancellationToken::new();
+    let _stop = stop.clone().drop_guard();
+    tokio::spawn(worker.run(stop.clone()));
+    tokio::spawn(router.run(table_in, reports, stop));
+    let acknowledgement = acknowledged.wait_for(|report| report.version == 3);
+    let waited = tokio::time::timeout(Duration::from_secs(60), acknowledgement).await;
+    assert!(waited.is_ok());
 }
 
 /// The daemon has started again, and the engine hangs. The balancer has run on.
