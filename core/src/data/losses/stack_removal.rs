@@ -5,9 +5,10 @@ use std::collections::BTreeSet;
 use super::{Loss, LossKind};
 use crate::backup_schedule::recorded_backup;
 use crate::data::teardown::{self, Remains};
-use crate::model::{Mount, MountKind, ServiceSpec, is_of, printable};
+use crate::model::{Mount, MountKind, ServiceSpec, Timestamp, is_of, printable};
 use crate::stacks::{ObjectKind, StackObject, after_deletion_began, find, named, needs, remaining};
 use crate::state::State;
+use crate::wal;
 
 /// The answer for `stack rm --volumes`.
 pub(super) fn deletion_losses(state: &State, name: &str) -> Vec<Loss> {
@@ -19,9 +20,9 @@ pub(super) fn deletion_losses(state: &State, name: &str) -> Vec<Loss> {
     let volumes = named(&after, &unneeded).into_iter();
     let volumes = volumes.filter(|object| object.kind == ObjectKind::Volume);
     let mut losses = Vec::from_iter(volumes.map(|StackObject { name, host, .. }| {
-        let backup = match recorded_backup(state, &name) {
+        let backup = match backed_up_until(state, &name) {
             _ if stack.expiry.is_some() || stack.is_deleted() => String::new(),
-            Some(backup) => format!("; its last backup is from {}", backup.at),
+            Some(at) => format!("; its last backup is from {at}"),
             None => "; it has no backup".to_owned(),
         };
         let text = format!("the files of volume {name} on {host} are deleted{backup}");
@@ -47,6 +48,13 @@ pub(super) fn deletion_losses(state: &State, name: &str) -> Vec<Loss> {
         ));
     }
     losses
+}
+
+/// The latest time to which a scheduled or a continuous backup can restore a volume.
+fn backed_up_until(state: &State, volume: &str) -> Option<Timestamp> {
+    let archived = wal::status(state, volume).and_then(|status| status.ranges.last());
+    let recorded = recorded_backup(state, volume).map(|backup| backup.at);
+    recorded.max(archived.map(|range| range.to))
 }
 
 /// The answer for a plain `stack rm`. Its advice names the instance, so it cannot reach a later stack of that name.

@@ -10,8 +10,8 @@ use crate::model::{
     Attachment, BACKUP_LABEL, BlobCopy, Content, Digest, FileId, FileKind, FileReference, FileSpec,
     ImageChange, ImageContent, ImageVariant, NAMESPACE_LABEL, NetworkId, NetworkSpec,
     NewDeployment, NodeState, Notifier, Operation, OperationAction as Action, OperationId,
-    Platform, Provenance, ReportedVolume, ServiceId, ServiceMode, ServiceSpec, StackChange,
-    TaskState, VolumeList,
+    Platform, Provenance, ReportedVolume, RestorableRange, ServiceId, ServiceMode, ServiceSpec,
+    StackChange, TaskState, Timestamp, VolumeList,
 };
 use crate::random::Random;
 use crate::removal::ReliantRoutes;
@@ -231,6 +231,25 @@ fn a_deletion_ends_although_a_continuous_backup_keeps_the_image() {
     cluster.delete("shop");
     assert_eq!(cluster.objects("shop"), ["shop_db:latest"]);
     assert_eq!(cluster.world.state.stacks().count(), 0);
+}
+
+#[test]
+fn a_continuous_backup_counts_as_the_last_backup_of_a_deleted_volume() {
+    let mut cluster = Cluster::new();
+    cluster.deploy("shop", ExpiryChange::Renew, |_| {});
+    let world = &mut cluster.world;
+    let settings = backup_schedule::Settings {
+        destination: "/backups".parse().ok(),
+        ..Default::default()
+    };
+    let mut schedule = backup_schedule::configured(None, &settings, world.now).unwrap();
+    let (from, to) = (Timestamp(1000), world.now);
+    schedule.wal_entry("shop_data", to).ranges = vec![RestorableRange { from, to }];
+    world.ok(backup_schedule::command(&world.state, Some(schedule)));
+
+    let expected =
+        format!("the files of volume shop_data on n2 are deleted; its last backup is from {to}");
+    assert_eq!(cluster.answer(Request::DeleteStack("shop")), [expected]);
 }
 
 #[test]
