@@ -108,6 +108,8 @@ ON_OTHER_KERNELS = (
 ).split()
 WITH_RELEASE_FILES = ("tour::an_application", "package::release::", "upgrade::hosts_of_the_last_release")
 RATE = "handover::slow_twenty_balancers"
+# The debug program needs a processor of its own to plan 5,000 configs within the deadline of a request.
+LONG_LISTS = "long_lists::"
 CLOCKS = "faults::clocks::"
 RANDOM_CUTS = "power_cuts::random::"
 SOAK = "postgres_ha::soak::soak"
@@ -129,7 +131,7 @@ NOT_TESTS = ("recovery::releases::record", "continuous::benchmark::measure", "fo
 # Each of these must match a test, so that a renamed one does not leave its suite unnoticed.
 PATTERNS = {
     "clusters": (*TOUR, *ON_OTHER_ENGINE, *WITH_RELEASE_FILES, *WAITING, CLOCKS, RANDOM_CUTS, SOAK),
-    "daemons": (RATE,),
+    "daemons": (RATE, LONG_LISTS),
     "packets": tuple(ON_OTHER_KERNELS),
 }
 
@@ -139,7 +141,7 @@ def is_short(test: Test) -> bool:
 
 
 def is_slow(test: Test) -> bool:
-    return not test.is_ignored and test.has("::slow_") and not test.has(RATE, "as_root_", "real_engine::")
+    return not test.is_ignored and test.has("::slow_") and not test.has(RATE, LONG_LISTS, "as_root_", "real_engine::")
 
 
 def is_raft(test: Test) -> bool:
@@ -210,6 +212,7 @@ GROUPS = (
     ),
     Group("slow-daemons", ("daemons",), is_slow, threads=5, prerequisites="long"),
     Group("rate", ("daemons",), named(RATE), is_optimised=True),
+    Group("long-lists", ("daemons",), named(LONG_LISTS)),
     # The benchmarks and other programs would make the build of `make test` longer.
     Group("programs", ("bin:*",), lambda test: test.target != "bin:swarmlet", load=Load.BUSY, threads=2),
     Group("s3", ("s3_servers",), named(""), load=Load.BUSY, threads=2, prerequisites="long"),
@@ -262,7 +265,10 @@ GROUPS = (
 FAST = "runner units scenarios"
 LOOPBACK = "raft daemons crates static"
 SHORT = f"{FAST} {LOOPBACK} packets"
-LONG = "workflows slow-simulation more-cases slow slow-daemons rate programs s3 steering kernel docker hosts clocks engine"
+LONG = (
+    "workflows slow-simulation more-cases slow slow-daemons rate long-lists programs s3 steering kernel docker "
+    "hosts clocks engine"
+)
 
 # The name of each group is a suite, too.
 SUITES = {
