@@ -378,7 +378,8 @@ impl Case<'_> {
                 format!("service {name} has no {which}tasks: {reason}")
             }
             _ => {
-                let waiting = self.tally.unplaced()?;
+                let mut waiting = self.tally.unplaced()?;
+                waiting.retain(|task| !self.awaits_predecessor(task));
                 // The reason in a task is out of date until the scheduler has seen the latest change.
                 let first = waiting.first();
                 let first = first.filter(|task| {
@@ -399,6 +400,15 @@ impl Case<'_> {
             let reason = format!("{reason}; they start once a node can run them{hosts}");
             self.tally.failure(reason, None)
         })
+    }
+
+    /// Whether a task gets its node once the update has stopped its predecessor. The updater has the deadline for that.
+    fn awaits_predecessor(&self, task: &Task) -> bool {
+        let mut slot = self.state.tasks_in(&task.service, task.slot);
+        self.tally.service.is_updating()
+            && slot.any(|old| {
+                old.is_live() && scheduler::needs_place_of(self.state, task, old, &BTreeSet::new())
+            })
     }
 
     /// Tasks that neither start nor fail. While an update runs, the updater has this deadline.

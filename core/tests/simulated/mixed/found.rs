@@ -160,3 +160,11 @@ fn a_volume_that_is_restored_while_its_stack_is_deleted_stays() {
         ));
     }
 }
+
+#[test]
+fn a_deployment_waits_for_a_member_that_needs_the_place_of_an_unhealthy_primary() {
+    check(
+        "cluster 5 seed=54317; file db primary max-per-node=1; file web; deploy app:1; run 20s; break 3; kill db; \
+         deploy app:3 db:does=crash=1s; run 14s",
+    );
+}
