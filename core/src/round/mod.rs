@@ -221,7 +221,8 @@ fn by_state(state: &State, now: Timestamp, seed: u64) -> Vec<Decision> {
     add(&mut all, primary::advance(state, now));
     // Before the scheduler, so that the first tasks get addresses.
     add(&mut all, networks::ensure_default(state, seed));
-    add(&mut all, scheduler::schedule(state, now, seed));
+    let placements = scheduler::schedule_after(state, &all, now, seed);
+    add(&mut all, placements);
     add(&mut all, triggers::advance(state, now));
     add(&mut all, rebalance::advance(state));
     add(&mut all, operations::advance(state, now));

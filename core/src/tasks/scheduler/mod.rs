@@ -20,6 +20,7 @@ mod eligible;
 mod filter;
 mod full_disks;
 mod other_hosts;
+mod precedence;
 mod rank;
 mod relocation;
 mod successor;
@@ -69,7 +70,7 @@ use crate::volumes::{may_get, old_copies};
 /// What the current pass has already given to tasks.
 #[derive(Default)]
 struct Given<'a> {
-    /// The load of nodes that got tasks. For all others, the load in the state is correct.
+    /// The load of nodes that got tasks, or keep a place for one. For all others, the load in the state is correct.
     loads: BTreeMap<&'a NodeId, Load>,
     addresses: Addresses<'a>,
     homes: Homes<'a>,
@@ -89,11 +90,24 @@ struct Candidate<'a> {
 /// another one next time.
 #[must_use]
 pub fn schedule(state: &State, now: Timestamp, seed: u64) -> Vec<Decision> {
+    schedule_after(state, &[], now, seed)
+}
+
+/// Like [`schedule`], with the `earlier` decisions of the same round. The tasks that they restart are not in the state yet.
+pub(crate) fn schedule_after(
+    state: &State,
+    earlier: &[Decision],
+    now: Timestamp,
+    seed: u64,
+) -> Vec<Decision> {
     let groups = waiting(state, now);
     if groups.is_empty() {
         return Vec::new();
     }
-    let mut given = Given::default();
+    let mut given = Given {
+        loads: precedence::reserved_loads(state, earlier, now),
+        ..Given::default()
+    };
     let mut decisions = Vec::new();
     for tasks in groups {
         let tasks = writers::admit(state, tasks, &mut decisions);
@@ -181,7 +195,7 @@ pub(crate) fn reserved(state: &State, node: &NodeId) -> Resources {
 /// if any, and the names of their volumes.
 type GroupKey<'a> = (&'a ServiceId, Version, Option<&'a NodeId>, Vec<String>);
 
-/// Groups of tasks that can be placed now. The group that has waited longest comes first.
+/// Groups of tasks that can be placed now, in the order of their [turns](precedence::turn).
 fn waiting(state: &State, now: Timestamp) -> Vec<Vec<&Task>> {
     let mut groups: BTreeMap<GroupKey<'_>, Vec<&Task>> = BTreeMap::new();
     for task in state.unplaced_tasks() {
@@ -203,7 +217,7 @@ fn waiting(state: &State, now: Timestamp) -> Vec<Vec<&Task>> {
     for group in &mut groups {
         group.sort_by_key(|task| (task.created_at, task.slot, &task.id));
     }
-    groups.sort_by_key(|group| group.first().map(|task| (task.created_at, &task.service)));
+    groups.sort_by_cached_key(|group| group.first().map(|task| precedence::turn(state, task)));
     groups
 }
 

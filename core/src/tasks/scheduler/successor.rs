@@ -12,8 +12,8 @@ use std::collections::BTreeSet;
 use super::addresses::{self, Addresses};
 use super::volumes::Homes;
 use super::{
-    Displacement, dependencies, displacement, filter, full_disks, nodes_with_data, relocation,
-    tied_volumes, writers,
+    Displacement, dependencies, displacement, filter, full_disks, nodes_with_data, precedence,
+    relocation, tied_volumes, writers,
 };
 use crate::images::copies_of;
 use crate::model::{Node, Task, TaskState};
@@ -134,10 +134,9 @@ fn load_after(
             load.add(next);
         }
     }
-    let is_earlier = |other: &&Task| {
-        other.service != task.service
-            && (other.created_at, &other.service) < (task.created_at, &task.service)
-    };
+    let own_turn = precedence::turn(state, task);
+    let is_earlier =
+        |other: &&Task| other.service != task.service && precedence::turn(state, other) < own_turn;
     for rival in state.unplaced_tasks().filter(is_earlier).filter(is_waiting) {
         if fits(node, &load, rival) && accepts(state, node, rival) && !is_held(state, rival) {
             load.add(rival);

@@ -168,3 +168,11 @@ fn a_deployment_waits_for_a_member_that_needs_the_place_of_an_unhealthy_primary(
          deploy app:3 db:does=crash=1s; run 14s",
     );
 }
+
+#[test]
+fn a_new_member_does_not_take_the_place_of_one_that_restarts() {
+    check(
+        "cluster 5 seed=403809; file db primary max-per-node=1; file web after=db:healthy; deploy app:1; power-off n3; \
+         run 7s; destroy n2; drain n1; run 30s; scale db 4; run 1s; kill db",
+    );
+}

@@ -230,9 +230,13 @@ fn a_task_stays_if_the_stored_image_of_its_successor_is_lost() {
     check_spared(&mut world, "no available node has blob");
 }
 
-#[test]
-fn a_task_stays_if_an_earlier_task_would_get_its_place() {
-    let mut world = database(|spec| spec.task.resources.reservations.nano_cpus = 3 * CORE);
+/// Begins an update of `db` while an older task waits for its room.
+fn update_beside_a_rival(has_volume: bool) -> World {
+    let mut world = database(|spec| {
+        spec.task.resources.reservations.nano_cpus = 3 * CORE;
+        spec.task.containers[0].mounts.retain(|_| has_volume);
+        spec.task.placement.constraints = vec!["node.hostname==n1".parse().unwrap()];
+    });
     world.availability(2, Availability::Pause);
     let mut rival = spec("rival", 1);
     rival.task.resources.reservations.nano_cpus = 2 * CORE;
@@ -240,7 +244,23 @@ fn a_task_stays_if_an_earlier_task_would_get_its_place() {
     world.settle();
     world.pass(Duration::from_secs(1));
     world.update(1, next_image);
-    check_spared(&mut world, "insufficient resources");
+    world
+}
+
+#[test]
+fn a_task_stays_if_an_earlier_task_would_get_its_place() {
+    check_spared(&mut update_beside_a_rival(false), "insufficient resources");
+}
+
+#[test]
+fn a_successor_with_data_on_the_node_goes_before_an_earlier_task() {
+    let mut world = update_beside_a_rival(true);
+    stop_all(&mut world);
+    world.run_all();
+    let mut placed = world.members();
+    placed.retain(|task| task.node.is_some());
+    let images = Vec::from_iter(placed.iter().map(|task| &task.spec.containers[0].image));
+    assert_eq!(images, ["db:2"], "{:?}", world.lines());
 }
 
 #[test]
