@@ -23,8 +23,8 @@ pub fn served<'a>(services: impl Iterator<Item = &'a Service>) -> Vec<Served<'a>
         let has_never_run = service.waiting && service.gate.is_some();
         (
             has_never_run,
-            service.former_ports.is_some(),
             Reverse(service.spec_version),
+            service.former_ports.is_some(),
         )
     });
     let mut all: Vec<Served<'_>> = Vec::new();

@@ -176,3 +176,12 @@ fn a_new_member_does_not_take_the_place_of_one_that_restarts() {
          run 7s; destroy n2; drain n1; run 30s; scale db 4; run 1s; kill db",
     );
 }
+
+#[test]
+fn a_service_behind_a_gate_does_not_get_its_port_back_when_the_new_owner_changes_its_ports() {
+    check(
+        "cluster 3 seed=27161; file web port=80:80 volume=files:/files; file api replicas=2 canary=25% bake=20s monitor=2s; \
+         file cron; deploy app:1; run 3s; file web route=/old; file api route=/; deploy app:5; destroy n2; run 27s; \
+         file web route=/; file api route=/api; deploy app:7",
+    );
+}
