@@ -556,7 +556,8 @@ impl Case<'_> {
     /// A program that prints its usage, or goes to the background, exits with 0 and serves no port.
     fn ended_server(&self) -> Option<Failure> {
         let (tally, spec) = (&self.tally, &self.tally.service.spec);
-        let ended = tally.newest.iter().copied().find(|task| !task.is_live());
+        let mut newest = tally.newest.iter().copied();
+        let ended = newest.find(|task| task.status.state == TaskState::Complete);
         let task = ended.filter(|_| tally.job.is_none() && !spec.ports.is_empty())?;
         let reason = format!(
             "service {} publishes a port, but task {} has exited with code 0: run its program in the foreground",

@@ -359,6 +359,16 @@ fn the_name_of_the_service_stands_for_its_primary() {
 }
 
 #[test]
+fn a_member_whose_node_was_just_removed_has_not_exited() {
+    let mut cluster = Cluster::new();
+    let goal = cluster.goal();
+    cluster.run(10);
+    let id = node_id(cluster.host(2));
+    cluster.0.ok(Command::RemoveNode { id });
+    assert_eq!(cluster.judge(1, &goal).verdict, Verdict::Converged);
+}
+
+#[test]
 fn a_lost_or_drained_standby_fails_no_command_but_a_broken_one_does() {
     type Fault = fn(&mut Cluster);
     let faults: [(Fault, bool); 3] = [
