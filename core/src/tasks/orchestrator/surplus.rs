@@ -40,9 +40,9 @@ pub(super) fn slots(
     if is_switching && count < occupied().count() {
         return gone;
     }
-    let primary = primary::reachable(state, &service.primary).map(|task| task.slot);
-    let kept = primary.filter(|_| count < occupied().count());
-    for (&number, slot) in occupied().filter(|(number, _)| Some(**number) != kept) {
+    let mut kept = possible_primaries(state, service);
+    kept.truncate(occupied().count().saturating_sub(count));
+    for (&number, slot) in occupied().filter(|(number, _)| !kept.contains(number)) {
         let task = slot.serving(state);
         let node = task.and_then(|task| task.node.as_ref());
         match node.and_then(|id| state.node(id)) {
@@ -74,6 +74,21 @@ pub(super) fn slots(
         gone.insert(number);
     }
     gone
+}
+
+/// The slots that have the primary or may have it, the most likely first. A failover is recorded a round after its claim.
+fn possible_primaries(state: &State, service: &Service) -> Vec<u32> {
+    let claimants =
+        primary::claimants(state, service).filter(|task| !service.primary.is_copying(task));
+    let tasks = primary::serving(state, service)
+        .into_iter()
+        .chain(claimants)
+        .chain(primary::reachable(state, &service.primary));
+    let mut seen = BTreeSet::new();
+    tasks
+        .map(|task| task.slot)
+        .filter(|slot| seen.insert(*slot))
+        .collect()
 }
 
 /// Whether the balancers spare a running task, or it is a member that could not become the primary.

@@ -185,3 +185,11 @@ fn a_service_behind_a_gate_does_not_get_its_port_back_when_the_new_owner_changes
          file web route=/; file api route=/api; deploy app:7",
     );
 }
+
+#[test]
+fn a_scale_down_spares_a_primary_whose_failover_is_not_recorded_yet() {
+    check(
+        "cluster 5 seed=141174; file db primary; file web; deploy app:1; run 1s; scale db 4; run 14s; lose n2; run 1s; \
+         return n2; deploy app:2; no-leader 20s",
+    );
+}
