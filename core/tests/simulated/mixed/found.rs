@@ -187,9 +187,41 @@ fn a_service_behind_a_gate_does_not_get_its_port_back_when_the_new_owner_changes
 }
 
 #[test]
+fn a_database_that_is_deleted_and_deployed_again_starts_anew() {
+    check(
+        "cluster 4; careless ignoring=; yes deploy shop; run 30s; yes stack-delete shop; run 11s; yes deploy shop; run 5s; \
+         yes replace-host n3; yes replace-host n4",
+    );
+}
+
+#[test]
+fn a_preview_expires_with_a_backup_that_was_restored_into_it() {
+    check(
+        "cluster 4; careless ignoring=; yes deploy shop; run 15s; yes backup files; yes replace-host n1; \
+         yes stack-delete shop; run 5s; yes preview shop 20s own; run 20s; yes recover files",
+    );
+}
+
+#[test]
 fn a_scale_down_spares_a_primary_whose_failover_is_not_recorded_yet() {
     check(
         "cluster 5 seed=141174; file db primary; file web; deploy app:1; run 1s; scale db 4; run 14s; lose n2; run 1s; \
          return n2; deploy app:2; no-leader 20s",
+    );
+}
+
+#[test]
+fn no_promise_covers_the_last_copy_of_data_on_a_destroyed_host() {
+    check("cluster 5; file db primary; deploy app:1; drain n1; run 1s; no-leader 3s; destroy n2");
+    check(
+        "cluster 4 seed=84503; careless ignoring=; yes deploy shop; run 3s; yes move files n2; run 9s; \
+         yes copy-rm files n4; yes replace-host n2",
+    );
+}
+
+#[test]
+fn a_member_that_breaks_during_its_first_copy_is_replaced() {
+    check(
+        "cluster 5 seed=354045; file db primary; file web; deploy app:1; run 5s; destroy n5; run 7s; break 1; run 4s; kill db",
     );
 }

@@ -74,10 +74,18 @@ impl Writes {
         self.acknowledged.remove(name);
     }
 
-    /// A destroyed host takes the writes that no other copy has.
+    /// A destroyed host takes the writes that no other copy has. A copy whose removal has begun does not count.
     pub(super) fn excuse_fault(&mut self, simulation: &Simulation) {
         for name in Vec::from_iter(self.acknowledged.keys().cloned()) {
-            let anywhere = self.anywhere(simulation, &name);
+            let keeps = |node: &&NodeId| {
+                let lists = simulation.state.node_volumes(node).into_iter();
+                !lists
+                    .flat_map(|list| list.pending_removals())
+                    .any(|removal| removal.name == name)
+            };
+            let nodes = simulation.agents.keys().filter(keeps);
+            let copies = nodes.filter_map(|node| self.on_node(simulation, node, &name));
+            let anywhere: Content = copies.flatten().collect();
             self.acknowledged
                 .entry(name)
                 .or_default()
@@ -156,7 +164,10 @@ impl Writes {
                 } else {
                     let restore = self.restores.remove(&operation.id).unwrap_or_default();
                     let expected = self.acknowledged.entry(name.clone()).or_default();
-                    if restore.is_named {
+                    if restore.is_named && simulation.state.is_volume_of_preview(name) {
+                        // Its expiry may take what the restore has brought.
+                        expected.retain(|write| restore.backup.contains(write));
+                    } else if restore.is_named {
                         expected.clone_from(&restore.backup);
                     } else if let Some(last) = restore.empty_at {
                         expected.retain(|write| *write <= last);

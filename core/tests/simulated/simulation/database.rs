@@ -24,7 +24,7 @@ pub(crate) struct Database {
     pub(crate) needs_standby: bool,
     /// When it last had more than one member.
     standby_seen_at: Timestamp,
-    /// Members that fail their health checks until they are replaced.
+    /// Members that fail their health checks until they are replaced. They complete no first copy.
     pub(crate) broken: BTreeSet<TaskId>,
     pub(crate) primary: Option<TaskId>,
     slot: u32,
@@ -45,6 +45,10 @@ struct Member {
 impl Database {
     pub(crate) fn has_data(&self, host: &str, slot: u32) -> bool {
         self.filled.contains(&(host.to_owned(), slot))
+    }
+
+    pub(crate) fn is_only_on(&self, host: &str) -> bool {
+        !self.filled.is_empty() && self.filled.iter().all(|(other, _)| other == host)
     }
 
     fn elect(&mut self, members: &[Member], now: Timestamp) {
@@ -78,7 +82,7 @@ impl Database {
             self.follows_since.remove(id);
         }
         let follows_for = now.since(*self.follows_since.entry(id.clone()).or_insert(now));
-        if follows_for >= FIRST_COPY {
+        if follows_for >= FIRST_COPY && !self.broken.contains(id) {
             self.filled.insert(member.volume.clone());
         }
         let has_data = self.filled.contains(&member.volume);
@@ -100,6 +104,18 @@ impl Database {
 }
 
 impl Simulation {
+    /// Whether neither the service nor a volume of a member is left.
+    fn is_database_deleted(&self) -> bool {
+        let lacks_members =
+            |volumes: &BTreeMap<String, _>| !volumes.keys().any(|name| name.starts_with("db-"));
+        let mut hosts = self.agents.values().map(|agent| &agent.host);
+        !self
+            .state
+            .services()
+            .any(|service| service.spec.has_primary())
+            && hosts.all(|host| host.volumes.as_ref().is_some_and(lacks_members))
+    }
+
     pub(super) fn database_acts(&mut self) {
         let mut members = Vec::new();
         for agent in self.agents.values() {
@@ -119,6 +135,9 @@ impl Simulation {
                         && task.node.iter().all(|id| self.state.node(id).is_some()),
                 }
             }));
+        }
+        if self.is_database_deleted() {
+            self.database.filled.clear();
         }
         self.database.elect(&members, self.now);
         // The first members of a service cannot be told apart.

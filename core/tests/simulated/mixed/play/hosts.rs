@@ -128,6 +128,10 @@ impl Player {
             "it is the last node"
         );
         if word == "destroy" {
+            ensure!(
+                !simulation.database.is_only_on(host),
+                "the database would not survive"
+            );
             simulation.agents.remove(&id);
             simulation.user(Command::RemoveNode { id })?;
         } else {
