@@ -36,7 +36,7 @@ pub(super) fn reserved_loads<'a>(
         .cloned()
         .chain(created);
     let mut loads = BTreeMap::new();
-    for task in restarting {
+    for task in restarting.filter(|task| !has_successor(state, task)) {
         let node = node_of_data(state, &task);
         let Some(node) = node.filter(|node| admit(state, node, &task).is_ok()) else {
             continue;
@@ -49,6 +49,12 @@ pub(super) fn reserved_loads<'a>(
         }
     }
     loads
+}
+
+/// Whether an update has created a task that needs the place instead.
+fn has_successor(state: &State, task: &Task) -> bool {
+    let mut slot = state.tasks_in(&task.service, task.slot);
+    slot.any(|other| other.is_live() && other.is_member() && other.spec_version > task.spec_version)
 }
 
 /// A stand-in for the task with which a decision replaces one that has ended.
@@ -107,5 +113,27 @@ mod tests {
             let services = Vec::from_iter(placed.into_iter().map(|task| task.service));
             assert_eq!(services, [service_id(1)], "restart {restart}");
         }
+    }
+
+    #[test]
+    fn an_update_does_not_wait_for_the_back_off_of_the_old_version() {
+        let (mut world, mut db) = (World::new(1), with_host_port("db", 80));
+        db.task.containers[0].mounts = vec![volume("data")];
+        world.create(1, db);
+        for _ in 0..2 {
+            world.settle();
+            world.report(&world.members()[0].id, TaskState::Rejected);
+            world.settle();
+            world.pass(Duration::from_secs(30));
+        }
+        world.settle();
+        world.report(&world.members()[0].id, TaskState::Rejected);
+        world.settle();
+        world.update(1, |db| db.task.containers[0].image = "db:2".to_owned());
+        world.settle();
+        let mut placed = world.members();
+        placed.retain(|task| task.node.is_some());
+        let images = Vec::from_iter(placed.iter().map(|task| &task.spec.containers[0].image));
+        assert_eq!(images, ["db:2"], "{:?}", world.lines());
     }
 }
