@@ -35,7 +35,7 @@ pub(super) fn needless(state: &State, name: &str, backup_at: Option<Timestamp>) 
             "is being rebuilt from the primary"
         }
         None if service.needs_volume(name) => "is being rebuilt from the primary",
-        None => return None,
+        None => "belongs to no member",
         Some(volume) if !state.node(&volume.node).is_some_and(Node::is_ready) => {
             "is on a host that is lost"
         }

@@ -220,6 +220,22 @@ fn no_promise_covers_the_last_copy_of_data_on_a_destroyed_host() {
 }
 
 #[test]
+fn a_lost_member_that_was_given_up_needs_no_restore() {
+    check(
+        "cluster 4 seed=660320; careless ignoring=; yes deploy shop; run 15s; yes backup db-1; yes replace-host n2; \
+         yes scale db 1; yes volume-rm db-2; yes recover db-2",
+    );
+}
+
+#[test]
+fn a_move_installs_its_copy_after_the_source_was_destroyed() {
+    check(
+        "cluster 4 stop-time=1s; careless ignoring=; yes deploy shop; run 3s; yes move files n4; run 6s; \
+         yes move files n1; run 4s; yes replace-host n4",
+    );
+}
+
+#[test]
 fn a_member_that_breaks_during_its_first_copy_is_replaced() {
     check(
         "cluster 5 seed=354045; file db primary; file web; deploy app:1; run 5s; destroy n5; run 7s; break 1; run 4s; kill db",

@@ -35,6 +35,8 @@ pub(super) struct Writes {
     /// The members of the database replicate synchronously, so they have one content.
     pub(super) rows: Content,
     restores: BTreeMap<OperationId, Restore>,
+    /// What each move has copied of a volume. The target keeps it if the source is destroyed.
+    copied: BTreeMap<(OperationId, String), Content>,
     /// The volumes that a stack has declared `external` despite a warning.
     pub(super) shared: BTreeSet<String>,
 }
@@ -95,6 +97,7 @@ impl Writes {
 
     pub(super) fn tick(&mut self, simulation: &Simulation) -> Option<Breach> {
         self.count += 1;
+        self.follow_moves(simulation);
         self.follow_operations(simulation);
         if simulation.database.primary.is_some() {
             self.rows.insert(self.count);
@@ -138,6 +141,19 @@ impl Writes {
         lost.or(deleted).map(|text| Breach::new(KEPT, text))
     }
 
+    fn follow_moves(&mut self, simulation: &Simulation) {
+        let operations = simulation.state.operations();
+        for operation in operations.filter(|it| it.kind == OperationKind::Move && it.is_active()) {
+            for name in &operation.volumes {
+                let source = operation.source.as_ref();
+                if let Some(content) = source.and_then(|it| self.on_node(simulation, it, name)) {
+                    self.copied
+                        .insert((operation.id.clone(), name.clone()), content);
+                }
+            }
+        }
+    }
+
     /// A copy that an operation has installed has the operation's identifier as its identity.
     fn follow_operations(&mut self, simulation: &Simulation) {
         for operation in simulation
@@ -156,11 +172,8 @@ impl Writes {
                     continue;
                 };
                 let content = if operation.kind == OperationKind::Move {
-                    operation
-                        .source
-                        .as_ref()
-                        .and_then(|source| self.on_node(simulation, source, name))
-                        .unwrap_or_default()
+                    let copied = self.copied.remove(&(operation.id.clone(), name.clone()));
+                    copied.unwrap_or_default()
                 } else {
                     let restore = self.restores.remove(&operation.id).unwrap_or_default();
                     let expected = self.acknowledged.entry(name.clone()).or_default();

@@ -110,7 +110,7 @@ fn the_latest_backup_is_not_restored_for_a_lost_or_rebuilt_member() {
     assert!(!is_refused(&cluster, "db-2", before));
     cluster.0.node_is(cluster.host(2), NodeState::Down);
     assert!(is_refused(&cluster, "db-2", before) && is_refused(&cluster, "db-2", None));
-    assert!(!is_refused(&cluster, "db-1", before) && !is_refused(&cluster, "db-9", before));
+    assert!(!is_refused(&cluster, "db-1", before) && is_refused(&cluster, "db-9", before));
     cluster.remove_host(2);
     for _ in 0..30 {
         assert!(is_refused(&cluster, "db-2", before));
