@@ -53,6 +53,7 @@ use addresses::Addresses;
 use census::{Count, census};
 use filter::Refusals;
 use full_disks::Trees;
+use precedence::KeptPlaces;
 use rank::Rank;
 use volumes::{Home, Homes};
 
@@ -74,6 +75,7 @@ struct Given<'a> {
     loads: BTreeMap<&'a NodeId, Load>,
     addresses: Addresses<'a>,
     homes: Homes<'a>,
+    kept: KeptPlaces<'a>,
 }
 
 /// A node that can run a task, with the load of its current tasks.
@@ -105,17 +107,23 @@ pub(crate) fn schedule_after(
         return Vec::new();
     }
     let mut given = Given {
-        loads: precedence::reserved_loads(state, earlier, now),
+        kept: KeptPlaces::new(state, earlier, now),
         ..Given::default()
     };
     let mut decisions = Vec::new();
-    for tasks in groups {
-        let tasks = writers::admit(state, tasks, &mut decisions);
+    for group in groups {
+        given.kept.keep_before(state, group[0], &mut given.loads);
+        let first_decision = decisions.len();
+        let tasks = writers::admit(state, group.clone(), &mut decisions);
         let mut left = tasks.as_slice();
         while !left.is_empty() {
             let done = place(state, now, seed, left, &mut given, &mut decisions);
             left = &left[done..];
         }
+        let made = &decisions[first_decision..];
+        given
+            .kept
+            .keep_unplaced(state, &group, made, &mut given.loads);
     }
     decisions
 }
@@ -276,6 +284,10 @@ fn place<'a>(
             let reason = successor::lost_chains(state, task)
                 .or_else(|| successor::wait_of_member(state, task))
                 .unwrap_or_else(|| explain(state, &refusals, share.limit.as_ref(), &home, &plain));
+            let reason = match given.kept.explain(state, task) {
+                Some(kept) => format!("{reason}: {kept}"),
+                None => reason,
+            };
             decisions.extend(wait(task, reason, Effect::Refused));
             continue;
         };
