@@ -156,7 +156,9 @@ fn report_removed(answer: &v1::RemovedImages) -> Result<()> {
         print(&format!("{reference}\n"))?;
     }
     for reference in &answer.kept {
-        eprintln!("{reference} is untagged, but is kept while a rollback needs it.");
+        eprintln!(
+            "{reference} is untagged, but is kept while a rollback or a continuous backup needs it."
+        );
     }
     Ok(())
 }
