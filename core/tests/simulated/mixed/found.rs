@@ -236,6 +236,21 @@ fn a_move_installs_its_copy_after_the_source_was_destroyed() {
 }
 
 #[test]
+fn a_preview_expires_during_a_scale_down() {
+    check(
+        "cluster 4 stop-time=4s; careless ignoring=; yes deploy shop; run 7s; yes stack-rm shop; run 4s; \
+         yes preview shop 20s own; run 20s; yes scale web 2; run 9s; yes eject web 2; yes scale web 1",
+    );
+}
+
+#[test]
+fn an_update_of_a_global_service_ends_when_no_node_is_left() {
+    check(
+        "cluster 2; file web route=/ mode=global; deploy app:1; deploy app:4 web:does=errors; run 12s; rejoin n2; drain n1",
+    );
+}
+
+#[test]
 fn a_member_that_breaks_during_its_first_copy_is_replaced() {
     check(
         "cluster 5 seed=354045; file db primary; file web; deploy app:1; run 5s; destroy n5; run 7s; break 1; run 4s; kill db",

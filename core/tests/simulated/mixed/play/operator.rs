@@ -258,7 +258,10 @@ impl Player {
                     .as_ref()
                     .is_some_and(|node| self.simulation.is_connected(node))
         };
-        let has_served = before.tasks_of(&service.id).any(serves) && replicas != "0";
+        let after = self.simulation.state.service(&service.id);
+        let has_expired = after.is_none_or(|service| service.removing);
+        let has_served =
+            before.tasks_of(&service.id).any(serves) && replicas != "0" && !has_expired;
         if has_served
             && !service.spec.has_primary()
             && !self.simulation.state.tasks_of(&service.id).any(serves)

@@ -87,6 +87,8 @@ impl Watch for AnswersDecide {
                     .any(|port| port.options.reads_http());
             let has_served = |task: &&Task| {
                 task.status.state == TaskState::Running
+                    // The answers of a task count only while it keeps its node.
+                    && sight.state.task(&task.id).is_some_and(Task::is_member)
                     && !self.deployed.contains(&task.id)
                     && sight
                         .simulation
