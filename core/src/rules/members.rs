@@ -68,6 +68,12 @@ impl<'a> MemberVolumes<'a> {
         self.slot(name).is_some()
     }
 
+    /// Whether a volume's slot has a member, or lacks one. A member that was scaled down leaves its volume behind.
+    pub(crate) fn has_member(self, name: &str) -> bool {
+        let slots = member_slots(self.state, self.service);
+        self.slot(name).is_some_and(|slot| slots.contains(&slot))
+    }
+
     fn slot(self, name: &str) -> Option<u32> {
         self.service.slot_of_volume(self.source, name)
     }

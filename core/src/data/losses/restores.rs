@@ -26,6 +26,7 @@ pub(super) fn needless(state: &State, name: &str, backup_at: Option<Timestamp>) 
     let service = members.service;
     let primary = primary::serving(state, service)?;
     let state_of_member = match state.volume(name) {
+        _ if !members.has_member(name) => "belongs to no member",
         _ if service
             .primary
             .empty_volumes
@@ -34,8 +35,7 @@ pub(super) fn needless(state: &State, name: &str, backup_at: Option<Timestamp>) 
         {
             "is being rebuilt from the primary"
         }
-        None if service.needs_volume(name) => "is being rebuilt from the primary",
-        None => "belongs to no member",
+        None => "is being rebuilt from the primary",
         Some(volume) if !state.node(&volume.node).is_some_and(Node::is_ready) => {
             "is on a host that is lost"
         }

@@ -192,3 +192,21 @@ fn a_service_whose_volumes_were_all_given_up_starts_again() {
     assert_eq!(cluster.0.spread(), [1]);
     assert_eq!(cluster.service().primary.empty_volumes, [""; 0]);
 }
+
+#[test]
+fn the_latest_backup_is_not_restored_for_a_member_that_was_scaled_down() {
+    use crate::losses::{Request, assess};
+    for (primary, removed) in [(1, "db-3"), (3, "db-2")] {
+        let mut cluster = Cluster::new();
+        cluster.claim(1, Fails);
+        cluster.claim(primary, Passes);
+        cluster.0.scale(1, 2);
+        cluster.run(150);
+        let (state, backup_at) = (&cluster.0.state, Some(cluster.0.now));
+        assert!(state.volume(removed).is_some());
+        let is_refused =
+            |&volume: &&str| assess(state, Request::RestoreLatest { volume, backup_at }).is_err();
+        let volumes = ["db-1", "db-2", "db-3"].into_iter();
+        assert_eq!(Vec::from_iter(volumes.filter(is_refused)), [removed]);
+    }
+}
