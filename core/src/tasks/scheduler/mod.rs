@@ -47,6 +47,7 @@ pub(crate) use writers::{
 };
 
 use std::borrow::Cow;
+use std::cell::LazyCell;
 use std::collections::BTreeMap;
 
 use addresses::Addresses;
@@ -262,6 +263,7 @@ fn place<'a>(
         candidates(state, seed, first, (nodes, &counts), given, &mut refusals);
     let mut share = given.addresses.share(state, &first.spec);
     let held_back = dependencies::holds_back(state, &first.service);
+    let occupants = LazyCell::new(|| precedence::occupants(state, first));
     let mut done = 0;
     for &task in tasks {
         done += 1;
@@ -283,11 +285,11 @@ fn place<'a>(
             let refusals = trees.with_skipped(state, task, &refusals);
             let reason = successor::lost_chains(state, task)
                 .or_else(|| successor::wait_of_member(state, task))
-                .unwrap_or_else(|| explain(state, &refusals, share.limit.as_ref(), &home, &plain));
-            let reason = match given.kept.explain(state, task) {
-                Some(kept) => format!("{reason}: {kept}"),
-                None => reason,
-            };
+                .unwrap_or_else(|| {
+                    let reason = explain(state, &refusals, share.limit.as_ref(), &home, &plain);
+                    with_detail(reason, precedence::name_occupant(task, &occupants))
+                });
+            let reason = with_detail(reason, given.kept.explain(state, task));
             decisions.extend(wait(task, reason, Effect::Refused));
             continue;
         };
@@ -410,6 +412,13 @@ fn explain(
         Ok(None) => reason,
         Ok(Some(home)) => home.explain(state, &reason),
         Err(apart) => apart.clone(),
+    }
+}
+
+fn with_detail(reason: String, detail: Option<String>) -> String {
+    match detail {
+        Some(detail) => format!("{reason}: {detail}"),
+        None => reason,
     }
 }
 

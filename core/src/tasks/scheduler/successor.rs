@@ -146,7 +146,7 @@ fn load_after(
 }
 
 /// Whether a node passes the filters that do not depend on its tasks.
-fn accepts(state: &State, node: &Node, task: &Task) -> bool {
+pub(super) fn accepts(state: &State, node: &Node, task: &Task) -> bool {
     let (volumes, plain) = (tied_volumes(state, task), task.plain_volumes());
     let home = Homes::default().find(state, &volumes, &plain);
     filter::staying(state, node, task).is_ok()

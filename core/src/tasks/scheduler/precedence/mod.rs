@@ -15,7 +15,7 @@ mod tests;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{admit, filter, tied_volumes};
+use super::{admit, filter, successor, tied_volumes};
 use crate::command::Command;
 use crate::decision::Decision;
 use crate::model::{Node, NodeId, ServiceId, Task, TaskState, Timestamp};
@@ -206,6 +206,38 @@ impl<'a> KeptPlaces<'a> {
             node.description.hostname
         ))
     }
+}
+
+/// The tasks of which each one alone keeps a task with data from its node. The last one was created last.
+pub(super) fn occupants<'a>(state: &'a State, task: &Task) -> Vec<&'a Task> {
+    let Some(node) = node_of_data(state, task) else {
+        return Vec::new();
+    };
+    let fits =
+        |load: &Load| placement::fits(node, load, load.of_service(&task.service), task).is_ok();
+    let mut load = state.load(&node.id).into_owned();
+    if fits(&load) || !successor::accepts(state, node, task) {
+        return Vec::new();
+    }
+    let is_in_the_way = |other: &&Task| {
+        load.remove(other);
+        let would_fit = fits(&load);
+        load.add(other);
+        would_fit
+    };
+    let mut found = Vec::from_iter(state.tasks_on(&node.id).filter(is_in_the_way));
+    found.sort_by_key(|other| other.created_at);
+    found
+}
+
+/// Tells a wait for the own predecessor from a place that another service has taken.
+pub(super) fn name_occupant(task: &Task, occupants: &[&Task]) -> Option<String> {
+    let mut own = occupants.iter().filter(|it| it.service == task.service);
+    if own.any(|it| it.slot == task.slot) {
+        return Some("it starts once its predecessor has stopped".to_owned());
+    }
+    let other = occupants.iter().rfind(|it| it.service != task.service)?;
+    Some(format!("{} has its place", other.name()))
 }
 
 /// A stand-in for the task that a decision creates as the successor of another one.

@@ -85,9 +85,11 @@ fn assert_runs(world: &World, expected: &[(&str, &str)]) {
     assert_eq!(found, expected, "{:#?}", world.lines());
 }
 
-fn reason_of_rival(world: &World) -> String {
-    let task = world.state.tasks_of(&service_id(RIVAL)).next().unwrap();
-    task.status.error.clone().unwrap()
+/// Why a task of a service waits for a node.
+fn reason(world: &World, service: u8) -> String {
+    let mut tasks = world.state.unplaced_tasks();
+    let task = tasks.find(|task| task.service == service_id(service));
+    task.unwrap().status.error.clone().unwrap()
 }
 
 fn hold(world: &mut World, plan: Plan) -> Operation {
@@ -162,7 +164,7 @@ fn a_task_keeps_its_place_during_a_backup() {
         let plan = plan_backup(&world.state, "data").unwrap();
         let backup = hold(&mut world, plan);
         assert_runs(&world, &[]);
-        let reason = reason_of_rival(&world);
+        let reason = reason(&world, RIVAL);
         assert!(
             reason.ends_with("): the place on n1 is kept for db.1, which needs a volume there"),
             "{reason}"
@@ -256,5 +258,35 @@ fn no_place_is_kept_for_a_task_that_is_no_longer_wanted() {
             run(&mut world, 3);
             assert_runs(&world, &[("rival", "whoami")]);
         }
+    }
+}
+
+#[test]
+fn a_task_that_waits_for_its_predecessor_says_so() {
+    for mut world in each_contest() {
+        release(&mut world, "next");
+        world.settle();
+        let reason = reason(&world, DB);
+        assert!(
+            reason.ends_with("): it starts once its predecessor has stopped"),
+            "{reason}"
+        );
+    }
+}
+
+#[test]
+fn a_place_that_an_update_gives_up_is_free_and_its_new_owner_is_named() {
+    for need in [HOST_PORT, PROCESSORS] {
+        let mut world = contested(&[need], &[need]);
+        world.update(DB, |db| {
+            db.ports.clear();
+            db.task.resources.reservations.nano_cpus = 0;
+        });
+        run(&mut world, 20);
+        assert_runs(&world, &[("db", "whoami"), ("rival", "whoami")]);
+        world.update(DB, need);
+        run(&mut world, 5);
+        let reason = reason(&world, DB);
+        assert!(reason.ends_with("): rival.1 has its place"), "{reason}");
     }
 }
