@@ -3,13 +3,16 @@
 //! Jobs and migrations often share the image of a server, whose health check asks a port that they never open. Their
 //! nodes are told to turn that check off. The stored specification stays as it is, because a change would run a
 //! completed migration again.
+//!
+//! The loader of a failed restore gets no time to stop. Its files are discarded, and the database may wait for its place.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use crate::model::{Condition, DependencyState, HealthCheck, HealthTest, PrimaryCheck, Task};
 use crate::state::State;
-use crate::{local_start, reprieve};
+use crate::{local_start, one_off, reprieve};
 
 /// The tasks, in which containers that are meant to end have only a health check that their service sets. Each one
 /// also says whether it [may start alone](Task::may_start_alone).
@@ -28,9 +31,8 @@ pub fn for_node<'a>(
     };
     let (completing, checked) = (awaited(Condition::Completed), awaited(Condition::Healthy));
     let adapt = |task: &'a Task| {
-        let is_job = state
-            .service(&task.service)
-            .is_some_and(|it| it.spec.mode.is_job());
+        let service = state.service(&task.service);
+        let is_job = service.is_some_and(|it| it.spec.mode.is_job());
         let mut sent = Cow::Borrowed(task);
         if task.desired_of_node() != task.desired {
             sent.to_mut().desired = task.desired_of_node();
@@ -43,6 +45,11 @@ pub fn for_node<'a>(
         }
         if let Some(known) = dependencies(state, task) {
             sent.to_mut().dependencies = Some(known);
+        }
+        if task.spec.is_loader() && service.is_some_and(|job| one_off::is_load_over(state, job)) {
+            for container in &mut sent.to_mut().spec.containers {
+                container.settings.stop_grace_period = Some(Duration::ZERO);
+            }
         }
         for (index, container) in task.spec.containers.iter().enumerate() {
             let sidecar = container.sidecar.as_ref();

@@ -104,6 +104,36 @@ fn a_loader_runs_while_the_task_is_held_and_ends_with_its_driver() {
 }
 
 #[test]
+fn a_loader_gets_time_to_stop_only_while_its_files_are_needed() {
+    for (has_failed, seconds) in [(false, 10), (true, 0)] {
+        let mut world = world(|_| {});
+        let operation = planned(plan_restore(&world.state, "data", None));
+        let spec = Box::new(job(&world, "data", &operation).unwrap());
+        world.ok(Command::BeginOperation(Box::new(operation.clone())));
+        assert!(take(&mut world, &operation, Action::Hold));
+        settle(&mut world);
+        let id = job_id(&operation.id);
+        world.ok(Command::CreateService {
+            id: id.clone(),
+            spec,
+        });
+        settle(&mut world);
+        if has_failed {
+            assert!(take(&mut world, &operation, Action::Abort));
+        } else {
+            world.ok(Command::RemoveService { id: id.clone() });
+        }
+        world.settle();
+        let sent = crate::assignment::for_node(&world.state, world.state.tasks_of(&id));
+        assert!(sent[0].desired > TaskState::Running);
+        assert_eq!(
+            sent[0].spec.stop_grace_period(),
+            Duration::from_secs(seconds)
+        );
+    }
+}
+
+#[test]
 fn another_lost_volume_of_the_container_comes_first() {
     let mut world = world(|_| {});
     world.node_is(1, NodeState::Down);

@@ -82,7 +82,7 @@ pub(crate) fn deadlines(state: &State) -> impl Iterator<Item = Timestamp> {
 }
 
 /// Whether the operation of a loader's job no longer needs it.
-fn is_load_over(state: &State, job: &Service) -> bool {
+pub(crate) fn is_load_over(state: &State, job: &Service) -> bool {
     let mut operations = state.operations();
     !operations.any(|it| it.id.as_str() == job.id.as_str() && it.phase < OperationPhase::Installing)
 }
