@@ -306,9 +306,9 @@ impl Volumes {
             ));
         }
         let said = self.last_output(operation).await.unwrap_or_default();
+        let advice = loader::advice(&self.raft.state(), operation, &loading.service);
         failed(format_args!(
-            "{error}{said}. The volume is unchanged: try again; restore another backup with --set, or use another load \
-             command with --load-with; if the container needs its network or its pre_start steps, restore with --load"
+            "{error}{said}. The volume is unchanged: {advice}"
         ))
     }
 

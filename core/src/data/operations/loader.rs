@@ -317,6 +317,23 @@ pub fn running<'a>(
     }
 }
 
+/// What the user can do after the loader of `service` has failed. A verification never suggests a load into real data.
+#[must_use]
+pub fn advice(state: &State, operation: &Operation, service: &str) -> String {
+    let id = job_id(&operation.id);
+    let lacks_place = state.tasks_of(&id).any(|task| task.node.is_none());
+    match (lacks_place, operation.kind == OperationKind::Verify) {
+        (true, true) => format!(
+            "choose a node with room for another task of {service} with --node, or free that much capacity and try again"
+        ),
+        (true, false) => format!("make room for a task of {service} on that node, and try again"),
+        (false, true) => "try again; verify another backup with --set, or use another load command with --load-with".to_owned(),
+        (false, false) => "try again; restore another backup with --set, or use another load command with --load-with; if \
+                           the container needs its network or its pre_start steps, restore with --load"
+            .to_owned(),
+    }
+}
+
 /// Whether the tasks could start again after a failed restore, with a later state of the same data.
 #[must_use]
 pub fn has_fallback(state: &State, operation: &Operation) -> bool {

@@ -1,4 +1,4 @@
-use super::loader::{Loader, job_id, running};
+use super::loader::{Loader, advice, job_id, running};
 use super::tests::{settle, take, with_volumes, world};
 use super::*;
 use crate::model::{
@@ -129,6 +129,25 @@ fn a_loader_gets_time_to_stop_only_while_its_files_are_needed() {
         assert_eq!(
             sent[0].spec.stop_grace_period(),
             Duration::from_secs(seconds)
+        );
+    }
+}
+
+#[test]
+fn a_failed_verification_gets_advice_that_fits_its_cause_and_changes_no_data() {
+    for (nano_cpus, flag) in [(1 << 40, "--node"), (0, "--set")] {
+        let mut world = world(|_| {});
+        let operation = planned(plan_verify(&world.state, "data", None));
+        let mut spec = Box::new(job(&world, "data", &operation).unwrap());
+        spec.task.resources.reservations.nano_cpus = nano_cpus;
+        world.ok(Command::BeginOperation(Box::new(operation.clone())));
+        let id = job_id(&operation.id);
+        world.ok(Command::CreateService { id, spec });
+        settle(&mut world);
+        let advice = advice(&world.state, &operation, "db");
+        assert!(
+            advice.contains(flag) && !advice.contains("restore"),
+            "{advice}"
         );
     }
 }
