@@ -129,5 +129,14 @@ fn passes(laptop: &Laptop, flags: &[&str]) -> Result<()> {
             ensure!(check == "outside-names" || is_overflow, "{row}");
         }
     }
-    Ok(())
+    laptop.machines().into_iter().try_for_each(image_is_removed)
+}
+
+/// A node does this shortly after the test, but not after it has left the cluster.
+fn image_is_removed(machine: Machine<'_>) -> Result<()> {
+    eventually("the removal of the test's image", || {
+        let images = machine.done("docker image ls --format '{{.Repository}}'")?;
+        ensure!(!images.contains("selftest"), "{images}");
+        Ok(())
+    })
 }
