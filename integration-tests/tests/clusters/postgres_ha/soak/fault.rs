@@ -1,6 +1,6 @@
 //! How each fault begins and ends.
 
-use std::{fs, time::Duration};
+use std::fs;
 
 use anyhow::Result;
 use rustix::fs::{CWD, RenameFlags, renameat_with};
@@ -19,7 +19,7 @@ const RECEIVE_NOTHING: &str = "add table ip one_way; \
     add rule ip one_way cut iifname eth0 drop";
 
 /// A drain waits while another member is unhealthy. The operator then gives up.
-const DRAIN_LIMIT: Duration = Duration::from_secs(20);
+const DRAIN_PATIENCE: &str = "20s";
 
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Fault {
@@ -173,13 +173,15 @@ fn pause(host: &Host, process: Pid, hold: impl Fn()) -> Result<()> {
 }
 
 fn set_availability(database: &Database, host: &Host, availability: &str) -> Result<String> {
+    let program = swarmlet_binary()?;
     let words = [
+        DRAIN_PATIENCE,
+        &program.to_string_lossy(),
         "node",
         "update",
         "--availability",
         availability,
         host.name(),
     ];
-    let output = database.cluster.hosts[0].run_within(DRAIN_LIMIT, swarmlet_binary()?, &words)?;
-    output.success()
+    database.cluster.hosts[0].run("timeout", &words)?.success()
 }
