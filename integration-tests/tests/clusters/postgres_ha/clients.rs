@@ -1,7 +1,7 @@
 //! The clients of `writer.py` on every host, and what their journals say.
 
 use std::{
-    collections::HashSet,
+    collections::{BTreeSet, HashSet},
     fs,
     time::{Duration, SystemTime},
 };
@@ -93,6 +93,25 @@ impl<'a> Clients<'a> {
         Ok(self.attempts(prefix, outcome)?.len() as u64)
     }
 
+    /// When and to which clients an outcome came, for comparison with a timeline. A pause of 10 s ends a period.
+    pub(super) fn periods(&self, outcome: Outcome) -> Result<Vec<String>> {
+        let mut attempts = self.attempts("", outcome)?;
+        attempts.sort_by_key(|attempt| attempt.ended_at);
+        let periods =
+            attempts.chunk_by(|one, next| next.ended_at < one.ended_at + Duration::from_secs(10));
+        let describe = |period: &[Attempt]| {
+            let clients = period.iter().filter_map(|it| it.row.split('|').next());
+            let [first, last] =
+                [0, period.len() - 1].map(|index| time_of_day(period[index].ended_at));
+            format!(
+                "{first} to {last}: {} of {:?}",
+                period.len(),
+                BTreeSet::from_iter(clients)
+            )
+        };
+        Ok(periods.map(describe).collect())
+    }
+
     /// How often a row was stored by another member than the row before it.
     pub(super) fn primary_changes(&self) -> Result<u64> {
         let changes = "SELECT member <> lag(member) OVER (ORDER BY id) AS changed FROM rows";
@@ -159,6 +178,13 @@ impl<'a> Clients<'a> {
         attempts.retain(|attempt| attempt.outcome == outcome);
         Ok(attempts)
     }
+}
+
+/// A time since the Unix epoch as `HH:MM:SS` in UTC.
+pub(super) fn time_of_day(time: Duration) -> String {
+    let seconds = time.as_secs();
+    let (hour, minute) = (seconds / 3600 % 24, seconds / 60 % 60);
+    format!("{hour:02}:{minute:02}:{:02}", seconds % 60)
 }
 
 /// The last line of a journal may be incomplete.

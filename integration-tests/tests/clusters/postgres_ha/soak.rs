@@ -205,6 +205,10 @@ impl Figures {
                 "writes that a standby refused",
                 clients.count("", Outcome::ReadOnly)?.to_string(),
             ),
+            (
+                "their periods",
+                clients.periods(Outcome::ReadOnly)?.join("; "),
+            ),
             ("exports of random moments", self.exports.clone()),
             ("pauses of all clients over 2 s", summarize(outages)),
             (

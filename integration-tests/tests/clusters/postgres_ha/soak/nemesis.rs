@@ -19,7 +19,10 @@ use anyhow::{Context, Result};
 use swarmlet_integration_tests::{Dice, Host};
 
 use super::fault::{Effect, Fault};
-use crate::postgres_ha::{clients::now, database::Database};
+use crate::postgres_ha::{
+    clients::{now, time_of_day},
+    database::Database,
+};
 
 /// Patroni needs about 25 s. If the other fault prevents a failover, the host returns after this time.
 const FAILOVER_LIMIT: Duration = Duration::from_secs(60);
@@ -91,9 +94,7 @@ impl<'a> Nemesis<'a> {
 
     /// Adds a line to the timeline, with the time in UTC as in the logs.
     pub(super) fn record(&self, event: &str) -> Result<()> {
-        let seconds = now().as_secs();
-        let (hour, minute) = (seconds / 3600 % 24, seconds / 60 % 60);
-        let line = format!("{hour:02}:{minute:02}:{:02} {event}\n", seconds % 60);
+        let line = format!("{} {event}\n", time_of_day(now()));
         eprint!("{line}");
         Ok((&self.timeline).write_all(line.as_bytes())?)
     }
