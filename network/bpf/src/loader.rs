@@ -4,9 +4,10 @@ use aya::EbpfLoader;
 
 use crate::syscall;
 
-/// Passes a loader to `load`, and then frees the kernel's types (BTF). aya always parses them, and they take several
-/// megabytes.
+/// Passes a loader to `load`, and then frees the kernel's types (BTF). aya always parses them, and they take about
+/// 20 MB.
 pub fn with_loader<'a, T>(load: impl FnOnce(EbpfLoader<'a>) -> T) -> T {
+    syscall::pin_allocator_thresholds();
     let mut loader = EbpfLoader::new();
     // The programs read no structure of the kernel.
     loader.btf(None);

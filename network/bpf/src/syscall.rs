@@ -92,6 +92,24 @@ unsafe fn call<T>(command: c_int, attributes: &T) -> io::Result<c_int> {
     Ok(result as c_int)
 }
 
+/// Stops glibc from adapting its thresholds, for the rest of the process.
+///
+/// Once it has freed a large block, it would take blocks of that size from its heaps, and let each thread's heap keep
+/// twice as much free memory. [`release_free_memory`] does not reach that memory.
+pub(crate) fn pin_allocator_thresholds() {
+    #[cfg(target_env = "gnu")]
+    for (parameter, bytes) in [
+        // Buffers of a megabyte are frequent, and a mapping for each would be slow.
+        (libc::M_MMAP_THRESHOLD, 2 << 20),
+        (libc::M_TRIM_THRESHOLD, 4 << 20),
+    ] {
+        // SAFETY: The call has no preconditions, and takes the allocator's lock.
+        unsafe {
+            libc::mallopt(parameter, bytes);
+        }
+    }
+}
+
 /// Returns the allocator's free pages to the kernel.
 pub(crate) fn release_free_memory() {
     #[cfg(target_env = "gnu")]
