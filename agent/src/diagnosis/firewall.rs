@@ -9,7 +9,7 @@ use tokio_util::sync::CancellationToken;
 use crate::alarm::{Alarms, Duty};
 use crate::runtime::{FirewallRules, Runtime};
 
-/// Firewalls change rarely, and each check starts three processes.
+/// Firewalls change rarely, and each check starts five processes.
 const INTERVAL: Duration = Duration::from_secs(10);
 
 /// The engine restores its rules within a moment after firewalld has reloaded. The alarm then ends before it is reported.
