@@ -1,8 +1,8 @@
 //! Prints a report of the last measurements of the tests of faults, of updates, of the package,
 //! and of leaving nodes. `docs/reference/reliability.md` is a summary of it.
 //!
-//! Reads the names of the tests from standard input, in the format of `--list`. A test without
-//! measurements is an error, because it would be missing on the page.
+//! Reads the names of the tests from standard input, in the format of `--list`. Tests without
+//! measurements are listed at the end: they measure nothing, or have not run.
 
 use std::{
     collections::BTreeMap,
@@ -11,7 +11,7 @@ use std::{
     process::ExitCode,
 };
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 use swarmlet_integration_tests::measured::{self, Figure};
 
@@ -96,16 +96,18 @@ fn page() -> Result<String> {
             .or_default();
         section.push_str(&table(test, &record)?);
     }
-    if !silent.is_empty() {
-        bail!(
-            "no results for these tests: run `make test-hosts`: {}",
-            silent.join(", ")
-        );
-    }
+    ensure!(
+        !sections.is_empty(),
+        "no test has measurements: run `make test-hosts`"
+    );
     let mut page = format!("{HEAD}\n{}\n", machine()?);
     for ((order, module), text) in sections {
         let title = SECTIONS.get(order).map_or(module, |(_, title)| title);
         page.push_str(&format!("\n## {title}\n{text}"));
+    }
+    if !silent.is_empty() {
+        page.push_str("\n## Tests that measure nothing, or have not run\n\n");
+        page.extend(silent.iter().map(|test| format!("- `{test}`\n")));
     }
     Ok(page)
 }
