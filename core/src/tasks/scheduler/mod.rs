@@ -346,6 +346,14 @@ fn candidates<'a>(
     (candidates, trees)
 }
 
+/// Whether a node passes the filters that do not depend on its tasks.
+fn accepts(state: &State, node: &Node, task: &Task) -> bool {
+    let (volumes, plain) = (tied_volumes(state, task), task.plain_volumes());
+    let home = Homes::default().find(state, &volumes, &plain);
+    filter::staying(state, node, task).is_ok()
+        && nodes_with_data(state, task, &home, &plain).any(|other| other.id == node.id)
+}
+
 /// The nodes to consider: the task's own node, or the one that has the data of its volumes, otherwise all.
 fn nodes_with_data<'a>(
     state: &'a State,

@@ -12,8 +12,8 @@ use std::collections::BTreeSet;
 use super::addresses::{self, Addresses};
 use super::volumes::Homes;
 use super::{
-    Displacement, dependencies, displacement, filter, full_disks, nodes_with_data, precedence,
-    relocation, tied_volumes, writers,
+    Displacement, accepts, dependencies, displacement, filter, full_disks, nodes_with_data,
+    precedence, relocation, tied_volumes, writers,
 };
 use crate::images::copies_of;
 use crate::model::{Node, Task, TaskState};
@@ -143,14 +143,6 @@ fn load_after(
         }
     }
     load
-}
-
-/// Whether a node passes the filters that do not depend on its tasks.
-pub(super) fn accepts(state: &State, node: &Node, task: &Task) -> bool {
-    let (volumes, plain) = (tied_volumes(state, task), task.plain_volumes());
-    let home = Homes::default().find(state, &volumes, &plain);
-    filter::staying(state, node, task).is_ok()
-        && nodes_with_data(state, task, &home, &plain).any(|other| other.id == node.id)
 }
 
 fn fits(node: &Node, load: &Load, task: &Task) -> bool {

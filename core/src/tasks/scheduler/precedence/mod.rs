@@ -15,7 +15,7 @@ mod tests;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{admit, filter, successor, tied_volumes};
+use super::{accepts, admit, filter, tied_volumes};
 use crate::command::Command;
 use crate::decision::Decision;
 use crate::model::{Node, NodeId, ServiceId, Task, TaskState, Timestamp};
@@ -216,7 +216,7 @@ pub(super) fn occupants<'a>(state: &'a State, task: &Task) -> Vec<&'a Task> {
     let fits =
         |load: &Load| placement::fits(node, load, load.of_service(&task.service), task).is_ok();
     let mut load = state.load(&node.id).into_owned();
-    if fits(&load) || !successor::accepts(state, node, task) {
+    if fits(&load) || !accepts(state, node, task) {
         return Vec::new();
     }
     let is_in_the_way = |other: &&Task| {
