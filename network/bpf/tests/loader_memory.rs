@@ -1,4 +1,4 @@
-//! A program of its own, because other tests would change the memory of the process.
+//! This test runs in a separate process, because other tests would change the memory that it measures.
 
 use std::{fs, thread};
 
