@@ -209,6 +209,7 @@ test-core: ## Units and scenarios of core, and a sample of its simulations. It b
 		$(CARGO) test --package swarmlet-core --locked --no-fail-fast --lib --test simulated -- --quiet --skip ::slow_ --skip disturbed::
 
 faults-doc: ## Writes target/faults.md from the measurements of the last test-hosts.
+	$(TEST) -q --test clusters --no-run
 	$(TEST) -q --test clusters -- --list --skip script:: faults:: package:: leader_is_killed a_leaving_node grace:: by_hand:: no_connection_lost:: \
 		upgrade::hosts_of postgres_ha::failover postgres_ha::reboot \
 		| $(DEBUG)/faults-doc >$(TARGET_DIR)/faults.md
