@@ -415,15 +415,17 @@ impl Host {
     /// The processes of the host and of its containers.
     fn processes(&self) -> Result<Vec<Process>> {
         let mut all = processes()?;
-        all.retain(|process| self.has(process));
+        all.retain(|process| self.namespace.contains(process) && self.can_end(process));
         all.extend(cleanup::group_members(self.engine.control_group())?);
         Ok(all)
     }
 
     fn has(&self, process: &Process) -> bool {
-        process.network == Some(self.namespace.network())
-            && process.pid != self.namespace.holder()
-            && !process.zombie
+        process.network == Some(self.namespace.network()) && self.can_end(process)
+    }
+
+    fn can_end(&self, process: &Process) -> bool {
+        process.pid != self.namespace.holder() && !process.zombie
     }
 
     /// Restores the host's initial state: no swarmlet, no containers, no volumes, no state, no

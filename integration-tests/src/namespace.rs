@@ -54,6 +54,7 @@ pub struct Namespace {
     directory: PathBuf,
     holder: Child,
     network: u64,
+    mounts: u64,
 }
 
 impl Namespace {
@@ -109,6 +110,7 @@ impl Namespace {
             directory: directory.to_owned(),
             holder,
             network,
+            mounts: process::mounts_of(pid)?,
         })
     }
 
@@ -142,6 +144,12 @@ impl Namespace {
     #[must_use]
     pub fn network(&self) -> u64 {
         self.network
+    }
+
+    /// Whether a process is in the network or in the mounts of these namespaces. It may have left one of them: an engine's
+    /// helper enters a container's network, and a service under systemd has its own mounts.
+    pub(crate) fn contains(&self, process: &process::Process) -> bool {
+        process.network == Some(self.network) || process.mounts == Some(self.mounts)
     }
 
     /// Prepares a command that runs inside the namespaces.

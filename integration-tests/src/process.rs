@@ -20,6 +20,8 @@ pub struct Process {
     /// The inode of the network namespace; `None` without permission to read
     /// it.
     pub network: Option<u64>,
+    /// The inode of the mount namespace; `None` without permission to read it.
+    pub(crate) mounts: Option<u64>,
     /// Whether the process is dead but its parent has not waited for it yet.
     pub zombie: bool,
     environment: Vec<u8>,
@@ -42,6 +44,7 @@ impl Process {
             name,
             start_time: fields.get(19)?.parse().ok()?,
             network: network_of(pid).ok(),
+            mounts: mounts_of(pid).ok(),
             zombie: fields.first() == Some(&"Z"),
             environment: fs::read(format!("{directory}/environ")).unwrap_or_default(),
         })
@@ -91,6 +94,11 @@ pub fn resident_bytes(pid: Pid) -> anyhow::Result<u64> {
 /// The inode of a process's network namespace.
 pub(crate) fn network_of(pid: Pid) -> io::Result<u64> {
     Ok(fs::metadata(format!("/proc/{}/ns/net", pid.as_raw_nonzero()))?.ino())
+}
+
+/// The inode of a process's mount namespace.
+pub(crate) fn mounts_of(pid: Pid) -> io::Result<u64> {
+    Ok(fs::metadata(format!("/proc/{}/ns/mnt", pid.as_raw_nonzero()))?.ino())
 }
 
 #[cfg(test)]

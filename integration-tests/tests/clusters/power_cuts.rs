@@ -11,7 +11,7 @@ use std::{
 };
 
 use anyhow::{Result, ensure};
-use swarmlet_integration_tests::wait_until;
+use swarmlet_integration_tests::{Process, wait_until};
 
 use crate::{
     cluster::{Cluster, LATER, script},
@@ -32,6 +32,21 @@ fn a_host_loses_exactly_what_it_has_not_synced() -> Result<()> {
         host.restart_engine()?;
     }
     script(host, "docker run --detach whoami").map(drop)
+}
+
+/// The engine's helpers enter a container's network while it starts. One that outlives the cut keeps the disk mounted.
+#[test]
+fn a_cut_ends_a_process_that_has_left_the_hosts_network() -> Result<()> {
+    let cluster = Cluster::with_disks(1)?;
+    let host = &cluster.hosts[0];
+    let data = host.namespace().directory().join("data");
+    let words = ["--net", "--wd", &data.to_string_lossy(), "sleep", "600"];
+    let pid = host.spawn("helper", "unshare", &words)?;
+    let sleeping = || Process::read(pid).filter(|found| found.name == "sleep" && !found.zombie);
+    wait_until(LATER, "the helper in its network", || Ok(sleeping()))?;
+    cluster.hosts.cut_power(&[host])?;
+    ensure!(sleeping().is_none(), "the helper has outlived the cut");
+    Ok(())
 }
 
 /// This fails if the Raft log is not synced.
