@@ -97,7 +97,8 @@ fn connect(target: SocketAddr, timeout: Duration) -> Result<TcpStream, Failure> 
         let kind = match error.kind() {
             ErrorKind::ConnectionRefused => "connect refused",
             ErrorKind::TimedOut => "connect timeout",
-            ErrorKind::ConnectionReset => "connect reset",
+            // The handshake has succeeded. Only timing decides whether this call or the next one reports the reset.
+            ErrorKind::ConnectionReset => "reset",
             _ => "connect",
         };
         failure(kind, format!("{target}: {error}"))

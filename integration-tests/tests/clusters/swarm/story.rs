@@ -173,9 +173,8 @@ fn a_service_grows_shrinks_and_goes() {
     for host in cluster.hosts.iter() {
         // Nobody is there to answer: an end that no client takes for an answer.
         let report = cluster.ask(host, 80, 10).unwrap();
-        let resets = report.errors.get("reset").unwrap_or(&0)
-            + report.errors.get("connect reset").unwrap_or(&0);
-        assert_eq!(resets, 10, "{}", report.to_json());
+        let resets = report.errors.get("reset");
+        assert_eq!(resets, Some(&10), "{}", report.to_json());
     }
     cluster.swarmlet(&["service", "scale", "ng=10"]).unwrap();
     assert_eq!(cluster.all_answer(80).unwrap().len(), 10);
