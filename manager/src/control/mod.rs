@@ -499,7 +499,8 @@ impl Control for ControlService {
         &self,
         request: Request<v1::DeleteStackRequest>,
     ) -> Answer<v1::DeleteStackResponse> {
-        if let Some(command) = stacks::deletion(&*self.current().await?, request.get_ref())? {
+        let state = self.current().await?;
+        if let Some(command) = stacks::deletion(&state, request.get_ref(), self.raft.now())? {
             self.propose(command).await?;
         }
         Ok(Response::new(v1::DeleteStackResponse {}))

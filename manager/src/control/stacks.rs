@@ -54,13 +54,17 @@ pub(super) fn check_expiry(state: &State, name: &str, expiry: ExpiryChange) -> R
 pub(super) fn deletion(
     state: &State,
     request: &v1::DeleteStackRequest,
+    now: Timestamp,
 ) -> Result<Option<Command>, Status> {
     let routes = if request.allow_unguarded {
         ReliantRoutes::Open
     } else {
         ReliantRoutes::Refuse
     };
-    let stack = state.stack(&deployment_id(&request.id)?);
-    let command = stack.map(|stack| stacks::deletion(state, stack, routes));
-    command.transpose().map_err(Status::failed_precondition)
+    let Some(stack) = state.stack(&deployment_id(&request.id)?) else {
+        return Ok(None);
+    };
+    stacks::check_backup_set(state, stack, now).map_err(|error| status::of_rejection(&error))?;
+    let command = stacks::deletion(state, stack, routes);
+    command.map(Some).map_err(Status::failed_precondition)
 }

@@ -36,6 +36,7 @@
 //! | a move or a restore runs | the deletion waits |
 //! | a backup runs | it has a [lease](crate::model::BackupLease), so the command is refused, and an expiry waits |
 //! | … or begins during the deletion | the volumes stay until it ends |
+//! | a backup set with one of the volumes is due or runs | the command is refused, also before that volume's turn |
 //! | a restore of a volume succeeds during the deletion | the volume is kept for good |
 //! | an engine refuses to delete a volume | the leader asks again |
 //! | a route of another stack relies on a guard of the preview | the guard stays, with its secret |
@@ -57,7 +58,7 @@ use crate::model::{
 };
 use crate::operations::members::backup_record;
 use crate::state::State;
-use crate::{data::teardown, guards, volumes};
+use crate::{backup_schedule, data::teardown, guards, volumes};
 
 pub use expiry::Countdown;
 pub use inventory::{ObjectKind, StackObject, remaining};
@@ -124,6 +125,30 @@ pub fn deletion(
     };
     guards::check_removal(state.services(), &[], is_removed, |_| opens_routes)?;
     Ok(step(stack, StackAction::Delete { opens_routes }))
+}
+
+/// Checks that `stack rm --volumes` takes no volume from a backup set. A lease begins only at the volume's turn, which can
+/// be hours after the request. The set also needs the stack's services, and stores them last.
+///
+/// # Errors
+/// A set is due or runs, and includes a volume of the stack.
+pub fn check_backup_set(
+    state: &State,
+    stack: &StackInstance,
+    now: Timestamp,
+) -> Result<(), Rejection> {
+    if stack.is_deleted() || backup_schedule::due(state, now).is_none() {
+        return Ok(());
+    }
+    let scheduled = backup_schedule::scheduled(state);
+    let mut volumes = stack.volumes.iter();
+    let included = volumes.find(|volume| scheduled.contains_key(&volume.name));
+    included.map_or(Ok(()), |volume| {
+        Err(Rejection::BackupRunning {
+            stack: stack.name.clone(),
+            volume: volume.name.clone(),
+        })
+    })
 }
 
 /// The commands that renew and end the lease of a backup; `None` if no stack's deletion would take the volume.

@@ -212,6 +212,36 @@ END"#,
 }
 
 #[test]
+fn a_deletion_takes_no_volume_that_waits_for_its_turn_in_a_set() -> Result<()> {
+    let cluster = Cluster::with_image(&Image::python()?)?;
+    cluster.make_swarm(1)?;
+    // Files are copied after all dumps.
+    let printed = Team(&cluster).run(
+        r#"deploy_marked() {
+            echo 'services: {db: {image: python, init: true, command: busybox sleep 1000, volumes: ["data:/data"]}}
+volumes: {data: {x-backup: '"$2"'}}' >compose.yaml
+            s stack deploy --resolve-image never $1
+        }
+        deploy_marked slow '{dump: "until test -e /data/go; do busybox sleep 0.1; done; echo rows", load: busybox cat}'
+        deploy_marked shop true
+        s cluster update --backup-to "$PWD/backups"
+        s stack rm --volumes --yes shop || echo exit $?
+        s exec slow_db sh -c ': >/data/go'
+        s cluster backups run
+        s stack rm --volumes --yes shop"#,
+    )?;
+    for expected in [
+        "a backup of volume shop_data is running",
+        "exit 1\n",
+        "are deleted; its last backup is from",
+        "shop_data  removed from host",
+    ] {
+        ensure!(printed.contains(expected), "{expected} is missing");
+    }
+    Ok(())
+}
+
+#[test]
 fn a_removed_stack_leaves_its_last_backup_until_its_set_is_removed() -> Result<()> {
     let cluster = Cluster::start(1)?;
     let team = Team(&cluster);

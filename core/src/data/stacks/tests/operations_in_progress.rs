@@ -1,6 +1,7 @@
 //! Deletions that meet a restore or a backup.
 
 use super::*;
+use crate::model::{BackupSchedule, GoodBackup};
 
 #[test]
 fn a_deletion_spares_a_volume_only_if_its_restore_succeeds() {
@@ -112,6 +113,50 @@ fn no_deletion_begins_until_the_last_backup_has_ended() {
         cluster.delete("pr");
         assert_eq!(cluster.objects("pr"), NOTHING);
     }
+}
+
+#[test]
+fn no_deletion_takes_a_volume_from_a_set_that_has_not_reached_it() {
+    let mut cluster = Cluster::new();
+    cluster.deploy("plain", ExpiryChange::Renew, |_| {});
+    for (stack, expiry) in [("pr", PREVIEW), ("shop", ExpiryChange::Renew)] {
+        cluster.deploy(stack, expiry, |spec| {
+            let mark = format!("{BACKUP_LABEL}{stack}_data");
+            spec.labels.insert(mark, "files".to_owned());
+        });
+    }
+    let settings = backup_schedule::Settings {
+        destination: Some("/backups".parse().unwrap()),
+        ..Default::default()
+    };
+    let now = cluster.world.now;
+    let mut schedule = backup_schedule::configured(None, &settings, now).unwrap();
+    let mut refusals = |schedule: &BackupSchedule| {
+        let command = backup_schedule::command(&cluster.world.state, Some(schedule.clone()));
+        cluster.world.ok(command);
+        let state = &cluster.world.state;
+        let check = |stack| check_backup_set(state, stack, now).err();
+        Vec::from_iter(state.stacks().filter_map(check))
+    };
+    let only_shop = [Rejection::BackupRunning {
+        stack: "shop".to_owned(),
+        volume: "shop_data".to_owned(),
+    }];
+    assert_eq!(refusals(&schedule), only_shop, "the first set is due");
+    schedule.begin(now);
+    assert_eq!(refusals(&schedule), only_shop, "it runs");
+    schedule.fail(schedule.open.unwrap(), "the disk is full", now);
+    assert_eq!(refusals(&schedule), [], "it has failed");
+    let set = schedule.request(now);
+    assert_eq!(refusals(&schedule), only_shop, "a user has asked for a set");
+    schedule.begin(now);
+    schedule.succeed(GoodBackup {
+        set,
+        at: now,
+        bytes: 1,
+        volumes: 1,
+    });
+    assert_eq!(refusals(&schedule), [], "it is complete");
 }
 
 #[test]
