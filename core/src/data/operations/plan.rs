@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use crate::apply::Rejection;
 use crate::backup_schedule::mounts_of;
 use crate::model::{
     Availability, Node, NodeId, NodeState, Operation, OperationId, OperationKind, OperationPhase,
@@ -88,10 +89,20 @@ pub fn plan_backup(state: &State, name: &str) -> Result<Plan, Refused> {
 /// Plans the move of a volume, and of all volumes that tasks use together with it. `None` if the target has it already.
 ///
 /// # Errors
-/// No reachable node has the volume, or the target cannot run its services.
+/// No reachable node has the volume, the target cannot run its services, or the volume is leaving the target.
 pub fn plan_move(state: &State, name: &str, target: &Node) -> Result<Option<Plan>, Refused> {
     if record(state, name)?.is_some_and(|volume| volume.node == target.id) {
-        return Ok(None);
+        // The record names the source until a move or a restore to another node has ended.
+        let leaves = |other: &&Operation| {
+            matches!(other.kind, OperationKind::Move | OperationKind::Restore)
+                && other.target.as_ref() != Some(&target.id)
+        };
+        let busy = |other: &Operation| Rejection::VolumeBusy {
+            name: name.to_owned(),
+            kind: other.kind,
+        };
+        let other = state.operation_on(name).filter(leaves);
+        return refuse(other.map(|other| busy(other).to_string())).map(|()| None);
     }
     let owner = owner(state, name)?;
     let source = &owner.id;

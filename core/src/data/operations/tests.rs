@@ -143,6 +143,31 @@ fn a_move_holds_the_task_and_changes_both_owners_at_once() {
 }
 
 #[test]
+fn a_volume_that_is_leaving_a_node_is_not_reported_as_already_there() {
+    let restored = |world: &World, to| {
+        plan_restore(&world.state, "data", world.state.node(&node_id(to))).unwrap()
+    };
+    let alone = || world(|spec| *spec = with_volumes("db", &["data"]));
+    let busy = |kind: &str| {
+        Err(Refused(format!(
+            "a {kind} of volume data is in progress: try again when it has finished"
+        )))
+    };
+    for (plan, expected) in [
+        (moving(&alone(), 2).unwrap().unwrap(), busy("move")),
+        (restored(&alone(), 2), busy("restore")),
+        (restored(&alone(), 1), Ok(None)),
+        (plan_backup(&alone().state, "data").unwrap(), Ok(None)),
+    ] {
+        let mut world = alone();
+        let operation = begin(&mut world, plan);
+        assert_eq!(moving(&world, 1), expected);
+        assert!(take(&mut world, &operation, Action::Abort));
+        assert_eq!(moving(&world, 1), Ok(None));
+    }
+}
+
+#[test]
 fn tasks_start_again_without_the_driver() {
     let silent = "the manager that was copying the data did not respond for 15 s";
     let slow = "timed out after the tasks were stopped for 60 s: allow more time with --max-stop";

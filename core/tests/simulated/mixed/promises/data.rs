@@ -180,6 +180,7 @@ pub(in crate::mixed) fn refused_move(
         .services()
         .filter(|it| it.shared_volumes().iter().any(|name| name == volume));
     let is_possible = source.is_ready()
+        && source.id != target.id
         && !volumes::is_in_doubt(state, state.volume(volume)?)
         && target.is_ready()
         && !target.description.engine_version.is_empty()
