@@ -172,8 +172,8 @@ pub enum Rejection {
     OperationUntidy(String),
     /// The copy is the one that tasks use.
     #[error(
-        "this copy of volume {0} is the one that tasks use: to delete its data, first remove the volume from the \
-         cluster with `swarmlet volume rm {0}`"
+        "this copy of volume {0} is the one that tasks use, not an old one: to find old copies, run `swarmlet volume ls \
+         --copies`; to delete the current data for good, first run `swarmlet volume rm {0}`"
     )]
     CopyInUse(String),
     /// A user has asked the node to remove the copy.
