@@ -71,8 +71,12 @@ impl<'a> Laptop<'a> {
     /// `wrapper` is a command that runs the server.
     pub(crate) fn start_server(&self, server: &Host, wrapper: &[&str]) -> Result<()> {
         let (home, path) = (self.home.display(), std::env::var("PATH")?);
+        // Bash would run the `.bashrc` of this machine's root, and a reboot can kill that while it holds a lock.
+        let login_home = server.namespace().directory().join("root");
+        fs::create_dir_all(&login_home)?;
         let variables = format!(
-            "-oSetEnv=PATH={home}/of-servers:{path} SWARMLET_SOCKET={} DOCKER_HOST=unix://{}",
+            "-oSetEnv=HOME={} PATH={home}/of-servers:{path} SWARMLET_SOCKET={} DOCKER_HOST=unix://{}",
+            login_home.display(),
             server.socket().display(),
             server.engine().socket().display()
         );

@@ -4,7 +4,9 @@
 use std::{collections::BTreeMap, fs, net::SocketAddr, path::Path, time::Duration};
 
 use anyhow::Result;
-use swarmlet_integration_tests::{Host, Hosts, Image, Load, LoadReport, Signal, wait_until};
+use swarmlet_integration_tests::{
+    Host, Hosts, Image, Laptop, Load, LoadReport, Signal, wait_until,
+};
 
 /// A container's port on the host, and how long the harness waits for it.
 const PORT: u16 = 20_000;
@@ -157,6 +159,20 @@ fn load_is_counted_by_who_answered() {
         "{}",
         report.to_json()
     );
+}
+
+#[test]
+fn a_login_has_the_home_of_its_host() -> Result<()> {
+    let hosts = Hosts::start(2, &image())?;
+    let laptop = Laptop::new(&hosts[1], &[&hosts[0]])?;
+
+    let home = laptop.done(&format!("ssh root@{} 'echo ~'", hosts[0].address()))?;
+
+    assert!(
+        Path::new(home.trim()).starts_with(hosts[0].namespace().directory()),
+        "{home}"
+    );
+    Ok(())
 }
 
 #[test]
