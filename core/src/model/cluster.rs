@@ -61,7 +61,7 @@ pub struct Cluster {
 
 impl Cluster {
     /// The newest schema version of the state that this program supports.
-    pub const SCHEMA: u32 = 6;
+    pub const SCHEMA: u32 = 7;
 
     /// The schema of a state that has only seen log entries of format 1. That release called its schema 1, like the next
     /// one, but had other rules.

@@ -15,8 +15,8 @@ use crate::model::{
 };
 use crate::testing::{World, ingress, node, node_id, observed, service_id, spec};
 
-/// The schema of the values below. Schemas 2 to 5 have the same ones.
-const SCHEMA: u32 = 6;
+/// The schema of the values below. Schemas 2 to 6 have the same ones.
+const SCHEMA: u32 = 7;
 
 #[test]
 fn the_values_are_those_of_the_schema_in_use() {
