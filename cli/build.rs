@@ -1,7 +1,8 @@
-//! Chooses linker options that make the release binary smaller without changing its instructions.
+//! Links `no_modules.c` into the static program, and chooses linker options that make the release binary smaller without
+//! changing its instructions.
 //!
-//! They cannot be in `.cargo/config.toml`, because not every system supports them. With packed relocations and a glibc
-//! before 2.36, the program even links, and then crashes at its start. So each option is tried on an empty program.
+//! These options cannot be in `.cargo/config.toml`, because not every system supports them. With packed relocations and a
+//! glibc before 2.36, the program even links, and then crashes at its start. So each option is tried on an empty program.
 
 use std::error::Error;
 use std::path::PathBuf;
@@ -19,6 +20,17 @@ const OPTIONS: [&str; 3] = [
 
 fn main() -> Result<(), Box<dyn Error>> {
     println!("cargo::rerun-if-changed=build.rs");
+    println!("cargo::rerun-if-changed=no_modules.c");
+    if env::var("CARGO_CFG_TARGET_ENV")? == "gnu"
+        && env::var("CARGO_CFG_TARGET_FEATURE")?.contains("crt-static")
+    {
+        let source = env::var("CARGO_MANIFEST_DIR")? + "/no_modules.c";
+        // The linker is the target's C compiler. With a section for each function, an unused one is dropped, which
+        // `check-static` notices.
+        for option in [&source, "-fPIE", "-ffunction-sections", "-Wl,--wrap=_dl_open"] {
+            println!("cargo::rustc-link-arg-bins={option}");
+        }
+    }
     // A program for another system cannot be tried here.
     if env::var("PROFILE")? != "release" || env::var("TARGET")? != env::var("HOST")? {
         return Ok(());

@@ -1,5 +1,4 @@
-//! Resolves names of managers to addresses. The binary is linked statically and cannot use
-//! glibc's name service, so it has its own resolver for /etc/hosts and DNS.
+//! Resolves names of managers to addresses, through /etc/hosts and DNS.
 
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;

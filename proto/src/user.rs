@@ -75,7 +75,6 @@ impl User {
             )
             .ok()
         });
-        // The static binary has no name service.
         let account = || {
             let accounts = read("/etc/passwd")?;
             let line = accounts

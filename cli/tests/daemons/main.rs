@@ -27,6 +27,7 @@ mod long_lists;
 mod loopback;
 mod mistakes;
 mod modes;
+mod name_service;
 mod notify;
 mod output;
 mod placement;

@@ -1,7 +1,6 @@
 //! Sends single HTTP requests to servers outside the cluster: certificate authorities and AWS.
 //!
-//! Common clients resolve names with glibc, which a static binary cannot do. This crate does not know what a request
-//! means. Start reading at [`HttpClient`].
+//! This crate does not know what a request means. Start reading at [`HttpClient`].
 
 use std::error::Error;
 use std::net::SocketAddr;

@@ -68,7 +68,7 @@ pub enum RegistryError {
 }
 
 /// Returns the directory of Docker's configuration: `DOCKER_CONFIG`, or `.docker` in the home directory. If `HOME` is
-/// not set, as in a systemd unit, the user database provides the home directory.
+/// not set, as in a systemd unit, `/etc/passwd` provides the home directory.
 #[must_use]
 pub fn config_dir() -> Option<PathBuf> {
     let set = std::env::var_os("DOCKER_CONFIG").filter(|value| !value.is_empty());

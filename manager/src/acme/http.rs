@@ -1,4 +1,4 @@
-//! HTTPS requests to the authority. The library's own client resolves names with glibc, which a static binary cannot do.
+//! HTTPS requests to the authority.
 
 use std::time::Duration;
 
