@@ -46,6 +46,10 @@ pub(crate) fn mount(text: &str) -> Result<Mount, String> {
                 return Err(format!("invalid field '{field}' must be a key=value pair"));
             }
             "type" => mount.kind = kind(value)?,
+            // Usually a variable of the shell is not set.
+            "source" | "src" if value.is_empty() => {
+                return Err(format!("{key} is empty: specify a volume or a path, or leave the key out"));
+            }
             "source" | "src" => value.clone_into(&mut mount.source),
             "target" | "dst" | "destination" => value.clone_into(&mut mount.target),
             _ => option(options, &key, value)

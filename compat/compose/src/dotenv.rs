@@ -100,7 +100,14 @@ fn variable<'a>(
         Raw::Literal(text) => text,
         Raw::Expanded(text) => {
             let layers: Vec<&Values> = outer.iter().copied().chain([&*found]).collect();
-            replaced(&text, &layers, at, name, log).unwrap_or_default()
+            let value = replaced(&text, &layers, at, name, log).unwrap_or_default();
+            let marked = log.gaps.values.borrow_mut().remove(at);
+            let is_hidden = outer.iter().any(|layer| layer.contains_key(name));
+            if let Some(marked) = marked.filter(|_| !is_hidden) {
+                let key = (name.to_owned(), value.clone());
+                log.gaps.variables.borrow_mut().insert(key, marked);
+            }
+            value
         }
     };
     found.insert(name.to_owned(), value);

@@ -87,11 +87,6 @@ impl<'a> Item<'a> {
         self.log.warn_ignored(self.at, &self.path, advice);
     }
 
-    /// Whether the text starts with `/` only because a variable is empty, as in `${REGISTRY}/shop`.
-    pub(crate) fn has_lost_start(&self) -> bool {
-        self.log.lost_starts.borrow().contains(&self.node.at)
-    }
-
     /// Reports a key that does not exist. Keys that start with `x-` are for the user, and get at most a warning.
     pub(crate) fn unknown(&self, known: &[&str]) {
         if self.log.is_full() {

@@ -40,6 +40,7 @@ mod encoding;
 mod environment;
 mod extensions;
 mod files;
+mod gaps;
 mod gpus;
 mod guard_keys;
 mod health;

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 
+use crate::gaps::Gaps;
 use crate::limits::Budget;
 
 /// More errors than these help no reader, and a generated file may have one in each line.
@@ -95,8 +96,7 @@ pub(crate) struct Log {
     unset: RefCell<Vec<Message>>,
     /// The values whose dollar signs are probably meant literally. Each has its own warning.
     literal: RefCell<BTreeSet<Position>>,
-    /// The values that start with `/` only because a variable before it is empty.
-    pub(crate) lost_starts: RefCell<BTreeSet<Position>>,
+    pub(crate) gaps: Gaps,
     /// The first suspicious one of each file. It is reported only with other errors, because it is valid within a text.
     pub(crate) no_break_spaces: RefCell<BTreeSet<Position>>,
 }
@@ -148,6 +148,11 @@ impl Log {
             key: key.to_owned(),
             text: name.to_owned(),
         });
+    }
+
+    /// For a value whose error already names the variable.
+    pub(crate) fn forget_unset(&self, at: &Position) {
+        self.unset.borrow_mut().retain(|one| one.at != *at);
     }
 
     /// Pays for values and their text. `None` if the budget is spent; only the first such call reports it.

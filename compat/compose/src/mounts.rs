@@ -12,7 +12,7 @@ use crate::mount_syntax::{Written, short_option};
 use crate::project::Project;
 use crate::service::Draft;
 use crate::volume_names::{Owner, PER_SLOT};
-use crate::{backup, notes, paths};
+use crate::{backup, gaps, notes, paths};
 
 /// The paths on the user's machine to which a service may write.
 pub(crate) fn written_paths(service: &Item<'_>, project: &Project<'_>) -> Vec<String> {
@@ -45,6 +45,9 @@ pub(crate) fn volumes(service: &Item<'_>, draft: &mut Draft<'_>) {
 /// Adds a mount to the specification. `taken` are the paths in the container that have mounts.
 fn add(mount: &Listed<'_>, taken: &BTreeSet<String>, draft: &mut Draft<'_>) {
     let (written, item) = (mount.written.clone(), &mount.item);
+    if gaps::check_mount(item).is_none() {
+        return;
+    }
     let (kind, is_local) = (written.kind(), written.is_local());
     let Written {
         source,
@@ -75,15 +78,7 @@ fn add(mount: &Listed<'_>, taken: &BTreeSet<String>, draft: &mut Draft<'_>) {
                 };
                 return paths::mount(&local, draft);
             }
-            if item
-                .entry("source")
-                .as_ref()
-                .unwrap_or(item)
-                .has_lost_start()
-            {
-                item.warn(format!("the host's {path} is mounted, because the variable before it is empty: set the \
-                    variable"));
-            } else if !options.bind.create_source {
+            if !options.bind.create_source {
                 notes::host_path(&path, item);
             }
             path
@@ -143,6 +138,9 @@ fn add(mount: &Listed<'_>, taken: &BTreeSet<String>, draft: &mut Draft<'_>) {
 fn defined(mount: &Listed<'_>, options: &mut VolumeOptions, draft: &Draft<'_>) -> Option<String> {
     let (key, target) = (&mount.written.source, mount.written.target());
     let definitions = &draft.project.definitions;
+    if let Some(volume) = definitions.get(Kind::Volume, key) {
+        gaps::check_volume(&volume.item)?;
+    }
     // Version 0.4.0 made an anonymous volume of an empty name. The default name would replace the task, without its data.
     let kept = definitions
         .get(Kind::Volume, key)

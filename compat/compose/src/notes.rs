@@ -65,7 +65,7 @@ pub(crate) fn host_path(path: &str, item: &Item<'_>) {
 /// Reports `${REGISTRY}/shop` with an empty variable. The process runtime can run such a path, so it is an error only if
 /// the deployment would wait for a task that no node can start.
 pub(crate) fn image(service: &Item<'_>, spec: &ServiceSpec, deployed: &Deployed) {
-    let Some(field) = service.entry("image").filter(Item::has_lost_start) else {
+    let Some(field) = service.entry("image").filter(crate::gaps::has_lost_start) else {
         return;
     };
     let image = &spec.task.containers[0].image;

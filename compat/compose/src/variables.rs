@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 
 use crate::encoding::{self, INVALID};
+use crate::gaps::{EMPTY, END, Gaps, UNSET};
 use crate::limits::{MAX_LEVELS, MAX_VALUE_BYTES};
 use crate::message::{Log, Position};
 use crate::yaml::{Node, Value};
@@ -102,16 +103,15 @@ pub(crate) fn replaced(
         log.literal_dollar(at, key, &expansion.unset);
     }
     let result = result.map_err(|error| log.error(at, key, error)).ok()?;
-    let start = text.split('/').next().unwrap_or_default();
-    // `${ROOT:-}/data` says that the start may be empty.
-    if result.starts_with('/')
-        && start.starts_with('$')
-        && !start.contains(['-', '+'])
-        && Expansion::new(layers)
-            .substitute(start)
-            .is_ok_and(|start| start.is_empty())
-    {
-        log.lost_starts.borrow_mut().insert(at.clone());
+    let mut marking = Expansion {
+        gaps: Some(&log.gaps),
+        ..Expansion::new(layers)
+    };
+    let marked = marking.substitute(text);
+    let marked = marked.map_err(|error| log.error(at, key, error)).ok()?;
+    if marked != result {
+        log.spend(at, key, 0, marking.copied)?;
+        log.gaps.values.borrow_mut().insert(at.clone(), marked);
     }
     Some(result)
 }
@@ -142,6 +142,8 @@ struct Expansion<'a> {
     /// The bytes that came from variables.
     copied: usize,
     level: usize,
+    /// If set, the result is the marked form of the value.
+    gaps: Option<&'a Gaps>,
 }
 
 impl<'a> Expansion<'a> {
@@ -151,6 +153,7 @@ impl<'a> Expansion<'a> {
             unset: BTreeSet::new(),
             copied: 0,
             level: 0,
+            gaps: None,
         }
     }
 
@@ -217,7 +220,7 @@ impl<'a> Expansion<'a> {
             .get(name)
             .filter(|value| empty_counts || !value.is_empty());
         match (operation.split_at_checked(1), value) {
-            (Some(("-", _) | ("?", _)), Some(value)) => self.copy(value),
+            (Some(("-", _) | ("?", _)), Some(value)) => self.copy(name, value),
             (Some(("-", default)), None) => self.substitute(default),
             (Some(("+", replacement)), Some(_)) => self.substitute(replacement),
             (Some(("+", _)), None) => Ok(String::new()),
@@ -235,12 +238,19 @@ impl<'a> Expansion<'a> {
     fn value_or_empty(&mut self, name: &str) -> Result<String, String> {
         let Some(value) = self.get(name) else {
             self.unset.insert(name.to_owned());
-            return Ok(String::new());
+            let marked = self.gaps.map(|_| format!("{UNSET}{name}{END}"));
+            return Ok(marked.unwrap_or_default());
         };
-        self.copy(value)
+        self.copy(name, value)
     }
 
-    fn copy(&mut self, value: &str) -> Result<String, String> {
+    fn copy(&mut self, name: &str, value: &str) -> Result<String, String> {
+        let marked = self.gaps.and_then(|gaps| {
+            let key = (name.to_owned(), value.to_owned());
+            let marked = gaps.variables.borrow().get(&key).cloned();
+            marked.or_else(|| value.is_empty().then(|| format!("{EMPTY}{name}{END}")))
+        });
+        let value = marked.unwrap_or_else(|| value.to_owned());
         self.copied += value.len();
         if self.copied > MAX_VALUE_BYTES {
             return Err(format!(
@@ -248,7 +258,7 @@ impl<'a> Expansion<'a> {
                 MAX_VALUE_BYTES >> 20
             ));
         }
-        Ok(value.to_owned())
+        Ok(value)
     }
 }
 

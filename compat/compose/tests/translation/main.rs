@@ -7,6 +7,7 @@ mod backup_marks;
 mod corpus;
 mod every_key;
 mod extension_keys;
+mod gaps;
 mod jobs;
 mod large_paths;
 mod limits;

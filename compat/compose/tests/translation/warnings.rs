@@ -83,12 +83,11 @@ fn empty_variables_are_named_once_and_with_their_effects() {
         &[],
     );
     for (mount, part) in [
-        ("'$EMPTY:/data'", "its own volume s_a.data.SLOT"),
+        ("'${EMPTY:-}:/data'", "its own volume s_a.data.SLOT"),
         (
-            "{type: volume, source: $EMPTY, target: /d}",
+            "{type: volume, source: '${EMPTY:-}', target: /d}",
             "the source is empty",
         ),
-        ("'${EMPTY}/etc:/data'", "the host's /etc is mounted"),
     ] {
         check(&format!("image: i, volumes: [{mount}]"), &[part], &[]);
     }

@@ -1,0 +1,91 @@
+//! Where variables without a default have left nothing in a value. In the place of data, such a gap is an error:
+//! `${ROOT}/db:/data` would start an empty database in the host's `/db`.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+
+use crate::item::Item;
+use crate::message::Position;
+
+/// Noncharacters, which no text has. In a marked value, one of the first two, a name and [`END`] stand for a variable.
+pub(crate) const UNSET: char = '\u{fdd0}';
+pub(crate) const EMPTY: char = '\u{fdd1}';
+pub(crate) const END: char = '\u{fdd2}';
+
+/// The marked form of each value that has a gap.
+#[derive(Debug, Default)]
+pub(crate) struct Gaps {
+    pub(crate) values: RefCell<BTreeMap<Position, String>>,
+    /// Those of env files, by name and value.
+    pub(crate) variables: RefCell<BTreeMap<(String, String), String>>,
+}
+
+/// Whether the text starts with `/` only because a variable is empty, as in `${REGISTRY}/shop`.
+pub(crate) fn has_lost_start(item: &Item<'_>) -> bool {
+    let marked = marked(item);
+    let start = marked.split_once('/');
+    start.is_some_and(|(start, _)| is_only_gaps(start))
+}
+
+/// Reports a gap in the source of a mount. `None` after an error.
+pub(crate) fn check_mount(mount: &Item<'_>) -> Option<()> {
+    if mount.is_map() {
+        let keys = ["source", "volume.subpath", "x-volume"];
+        return check_all(keys.iter().filter_map(|key| mount.find(key)));
+    }
+    let marked = marked(mount);
+    check(mount, marked.split_once(':').map_or("", |(source, _)| source))
+}
+
+/// Reports gaps in the keys that say where a volume from the top of the file is. `None` after an error.
+pub(crate) fn check_volume(volume: &Item<'_>) -> Option<()> {
+    let options = volume.entry("driver_opts").map(|options| {
+        if options.is_list() {
+            options.items()
+        } else {
+            options.entries()
+        }
+    });
+    let keys = ["name", "external.name", "driver"];
+    let fields = keys.iter().filter_map(|key| volume.find(key));
+    check_all(fields.chain(options.into_iter().flatten()))
+}
+
+fn check_all<'a>(fields: impl Iterator<Item = Item<'a>>) -> Option<()> {
+    let failed = fields.filter(|field| check(field, &marked(field)).is_none());
+    (failed.count() == 0).then_some(())
+}
+
+/// An empty variable may be an optional part of a name, as in `data${SUFFIX}`. It may not be a whole name.
+fn check(item: &Item<'_>, marked: &str) -> Option<()> {
+    let name_after = |mark, text: &str| {
+        let (name, _) = text.split_once(mark)?.1.split_once(END)?;
+        Some(name.to_owned())
+    };
+    let (name, state) = if let Some(name) = name_after(UNSET, marked) {
+        (name, "not set")
+    } else {
+        let lost = marked.split(['/', ':', '=', ',']).find(|part| is_only_gaps(part));
+        let Some(name) = lost.and_then(|part| name_after(EMPTY, part)) else {
+            return Some(());
+        };
+        (name, "empty")
+    };
+    item.log.forget_unset(item.value_at());
+    item.error(format!(
+        "variable {name} is {state}, so other data would be mounted: set it in the environment or in .env, or write \
+         ${{{name}:-DEFAULT}}"
+    ));
+    None
+}
+
+/// Empty for a value without gaps.
+fn marked(item: &Item<'_>) -> String {
+    let values = item.log.gaps.values.borrow();
+    values.get(item.value_at()).cloned().unwrap_or_default()
+}
+
+fn is_only_gaps(text: &str) -> bool {
+    let mut parts = text.split_terminator(END);
+    !text.is_empty() && parts.all(|part| part.starts_with([UNSET, EMPTY]))
+}
