@@ -27,7 +27,12 @@ fn main() -> Result<(), Box<dyn Error>> {
         let source = env::var("CARGO_MANIFEST_DIR")? + "/no_modules.c";
         // The linker is the target's C compiler. With a section for each function, an unused one is dropped, which
         // `check-static` notices.
-        for option in [&source, "-fPIE", "-ffunction-sections", "-Wl,--wrap=_dl_open"] {
+        for option in [
+            &source,
+            "-fPIE",
+            "-ffunction-sections",
+            "-Wl,--wrap=_dl_open",
+        ] {
             println!("cargo::rustc-link-arg-bins={option}");
         }
     }

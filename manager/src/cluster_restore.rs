@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use std::{fs, io};
 
+use swarmlet_archive::sealed::Subject;
 use swarmlet_aws::store::{Store, StoreError};
 use swarmlet_core::backup_sets::{self, Item};
 use swarmlet_core::command::Command;
@@ -29,7 +30,7 @@ use crate::error::ManagerError;
 use crate::manager::{Manager, ManagerConfig, open_raft};
 use crate::membership::{BootstrapRequest, first_identity, first_node};
 use crate::raft::{self, RaftError};
-use crate::{clock, random, status};
+use crate::{clock, named_object, random, status};
 
 /// The number of replaced states that a manager keeps. It is enough to undo a few mistakes in a row.
 const KEPT: usize = 5;
@@ -114,6 +115,9 @@ impl Manager {
         let target = backup_sets::target(&bucket, &id, clock::now(), &Item::Cluster);
         let failed = |error: StoreError| Status::failed_precondition(error.to_string());
         let store = Store::from_environment();
+        let key = cluster_backup::key(&state)?;
+        let checked = named_object::check_replaceable(&store, &bucket, key, Subject::Cluster);
+        checked.await.map_err(failed)?;
         // The state is worth having even if the images fail, as they may when most hosts are lost.
         let saved = self.inner.images().save(&store, &state, &target).await;
         store.put_bytes(&target, &sealed).await.map_err(failed)?;

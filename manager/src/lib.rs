@@ -54,6 +54,7 @@ mod logs;
 mod manager;
 mod managers;
 mod membership;
+mod named_object;
 mod node_report;
 mod notices;
 mod notifier;

@@ -1,13 +1,17 @@
-//! Opens the backup of a volume on this computer.
+//! Opens a backup on this computer, to restore it or before it is replaced.
 
 use std::io::{self, IsTerminal};
 use std::path::{Path, PathBuf};
 use std::pin::Pin;
 
 use anyhow::{Context, Result, bail, ensure};
+use swarmlet_archive::sealed::{self, Subject};
 use swarmlet_core::backup_sets::{Item, parse_time, time_name};
 use tokio::fs::File;
 use tokio::io::{AsyncRead, AsyncReadExt};
+
+use super::backup_key;
+use crate::client::Client;
 
 /// What is sent to the manager.
 pub(super) struct BackupFile {
@@ -71,6 +75,24 @@ impl BackupFile {
             difference_bytes: Some(found.len()),
         })
     }
+}
+
+/// Fails if a backup of `subject` must not replace the file. Errors of other paths are left to the attempt to write.
+pub(super) async fn check_replaceable(
+    path: &Path,
+    subject: &Subject,
+    client: &Client,
+) -> Result<()> {
+    if !path
+        .metadata()
+        .is_ok_and(|found| found.is_file() && found.len() > 0)
+    {
+        return Ok(());
+    }
+    let key = backup_key::fetch(client).await?;
+    std::fs::File::open(path)
+        .and_then(|file| sealed::check_replaceable(file, &key, subject))
+        .with_context(|| format!("cannot write {}", path.display()))
 }
 
 /// Where the base is, if the set around a file says that it has one.

@@ -12,7 +12,7 @@ use std::time::{Duration, SystemTime};
 
 use anyhow::{Context, Result, anyhow, ensure};
 use prost::Message;
-use swarmlet_archive::sealed::{Key, Reader, write_blob};
+use swarmlet_archive::sealed::{Key, Reader, Subject, write_blob};
 use swarmlet_core::images::backups::blob_named;
 use swarmlet_core::model::{Digest, StoredImage};
 use swarmlet_proto::blobs::{self, Decoder, Offer, Source};
@@ -22,6 +22,7 @@ use swarmlet_proto::{clock, durable, v1};
 use tokio::task::spawn_blocking;
 
 use super::cluster_backup::POLL;
+use super::{backup_file, backup_key};
 use crate::client::{Client, call, read, repeat};
 use crate::output::{counted, print};
 use crate::waiting::Wait;
@@ -39,6 +40,12 @@ struct Folder {
 /// The directory that belongs to the file of a backup.
 fn directory(file: &str) -> PathBuf {
     format!("{file}.images").into()
+}
+
+/// Fails if the directory has the images of another cluster, which [`save`] would delete.
+pub(super) async fn check_replaceable(file: &str, client: &Client) -> Result<()> {
+    let index = directory(file).join(INDEX);
+    backup_file::check_replaceable(&index, &Subject::Images, client).await
 }
 
 /// Saves all images and directories that the cluster stores, and removes the blobs of earlier backups that it no longer has.
@@ -178,14 +185,9 @@ fn images(list: &v1::ImageList) -> Result<Vec<StoredImage>> {
 
 impl Folder {
     async fn new(file: &str, client: &Client) -> Result<Self> {
-        let request = v1::ShowBackupKeyRequest {
-            only_first: false,
-            is_for_program: true,
-        };
-        let key = call(client.backups().show_backup_key(request)).await?.key;
         Ok(Self {
             dir: directory(file),
-            key: Arc::new(key.parse::<Key>()?),
+            key: Arc::new(backup_key::fetch(client).await?),
         })
     }
 

@@ -4,6 +4,7 @@ use std::io::{self, Write};
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use swarmlet_archive::sealed::Key;
 use swarmlet_proto::v1;
 
 use crate::client::{Client, call, call_within};
@@ -64,6 +65,16 @@ fn hand_over(key: &str) -> io::Result<()> {
     // Terminals and pipes refuse this.
     let _ = rustix::fs::fsync(&stdout);
     Ok(())
+}
+
+/// The key for the program's own use. The user has not seen it afterwards.
+pub(super) async fn fetch(client: &Client) -> Result<Key> {
+    let request = v1::ShowBackupKeyRequest {
+        only_first: false,
+        is_for_program: true,
+    };
+    let answer = call(client.backups().show_backup_key(request)).await?;
+    Ok(answer.key.parse()?)
 }
 
 /// Tells the user the key, unless a user has seen it before. Every command that writes or schedules backups ends with

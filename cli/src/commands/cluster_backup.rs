@@ -7,10 +7,11 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
+use swarmlet_archive::sealed::Subject;
 use swarmlet_core::model::{Availability, Location, Timestamp, Volume};
 use swarmlet_proto::{ANSWER_LIMIT_BYTES, durable, v1};
 
-use super::{backup_images, backup_key, guards};
+use super::{backup_file, backup_images, backup_key, guards};
 use crate::args::{ClusterBackupArgs, ClusterRestoreArgs, WaitFlags};
 use crate::client::{Client, call, call_within, repeat};
 use crate::output::{counted, print};
@@ -42,6 +43,10 @@ pub(crate) async fn backup(args: &ClusterBackupArgs, client: &Client) -> Result<
     let answer = call_within(deadline, client.backups().save_cluster(request)).await?;
     let place = match &args.location {
         Location::Path(path) => {
+            backup_file::check_replaceable(path.as_ref(), &Subject::Cluster, client).await?;
+            if args.with_images {
+                backup_images::check_replaceable(path, client).await?;
+            }
             write(Path::new(path), &answer.sealed)
                 .with_context(|| format!("cannot write {path}"))?;
             path

@@ -2,20 +2,22 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use prost::Message;
+use swarmlet_archive::sealed::Subject;
 use swarmlet_core::backup_schedule::mark_of;
 use swarmlet_core::model::{BackupMethod, Dump, LastBackup, Location, OperationPhase};
 use swarmlet_core::verdict::Aim;
+use swarmlet_core::wal::backup_name_among;
 use swarmlet_proto::bulk::{self, Inlet, Link, Outlet, Part};
 use swarmlet_proto::v1::volume_progress::Kind;
 use swarmlet_proto::{durable, v1};
 use tokio::fs::{self, File, OpenOptions};
 use tokio::io::AsyncWriteExt;
 
-use super::{backup_key, volume_restore};
+use super::{backup_file, backup_key, volume_restore};
 use crate::args::{
     StopFlags, VolumeBackupArgs, VolumeDataCommand, VolumeMoveArgs, VolumeRestoreArgs,
 };
@@ -159,6 +161,7 @@ async fn backup(args: &VolumeBackupArgs, client: &Client) -> Result<v1::VolumeDo
     // No task stops for a file that cannot be written.
     let mut file = match &args.location {
         Location::Path(path) => {
+            check_replaceable(args, client).await?;
             // The volume may be damaged by now, and the file its only good backup.
             let is_replaced = fs::metadata(path).await.is_ok_and(|file| file.is_file());
             let question = format!("The new backup replaces the existing file {path}.");
@@ -201,12 +204,30 @@ async fn backup(args: &VolumeBackupArgs, client: &Client) -> Result<v1::VolumeDo
         bail!("the manager has asked a question instead");
     };
     if let Some(file) = file {
+        // Another command may have written the file meanwhile.
+        if file.replaced != changed_at(&file.path).await {
+            check_replaceable(args, client).await?;
+        }
         done.location = args.location.to_string();
         let finished = file.finish().await;
         done.warnings
             .extend(finished.with_context(|| format!("cannot write {}", args.location))?);
     }
     Ok(done)
+}
+
+async fn check_replaceable(args: &VolumeBackupArgs, client: &Client) -> Result<()> {
+    let name = if args.dump.is_some() {
+        backup_name_among(&client.services().await?, &args.volume)
+    } else {
+        args.volume.clone()
+    };
+    let path = args.location.name().as_ref();
+    backup_file::check_replaceable(path, &Subject::Volume(name), client).await
+}
+
+async fn changed_at(path: &Path) -> Option<SystemTime> {
+    fs::metadata(path).await.ok()?.modified().ok()
 }
 
 /// Names the dump or the live copy of a volume's mark, and asks a user at a terminal before tasks stop for a copy of the files.
@@ -392,6 +413,8 @@ pub(super) struct NewFile {
     file: File,
     partial: PathBuf,
     path: PathBuf,
+    /// The last change of the file that had the name at the start.
+    replaced: Option<SystemTime>,
     is_complete: bool,
 }
 
@@ -412,6 +435,7 @@ impl NewFile {
         Ok(Self {
             file: options.open(&partial).await?,
             partial,
+            replaced: changed_at(&path).await,
             path,
             is_complete: false,
         })

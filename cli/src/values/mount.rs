@@ -48,7 +48,9 @@ pub(crate) fn mount(text: &str) -> Result<Mount, String> {
             "type" => mount.kind = kind(value)?,
             // Usually a variable of the shell is not set.
             "source" | "src" if value.is_empty() => {
-                return Err(format!("{key} is empty: specify a volume or a path, or leave the key out"));
+                return Err(format!(
+                    "{key} is empty: specify a volume or a path, or leave the key out"
+                ));
             }
             "source" | "src" => value.clone_into(&mut mount.source),
             "target" | "dst" | "destination" => value.clone_into(&mut mount.target),

@@ -196,6 +196,63 @@ fn bad_files_and_keys_are_refused_before_anything_changes() {
     assert_eq!(cluster.processes(2), [0; 0], "the daemon was stopped again");
 }
 
+#[test]
+fn a_backup_replaces_no_key_and_no_backup_of_something_else() {
+    let (cluster, dir) = (Cluster::new(2), tempfile::tempdir().unwrap());
+    let path = |name: &str| dir.path().join(name).display().to_string();
+    for (node, name) in [(0, "own"), (1, "foreign")] {
+        cluster.init(node);
+        cluster.ok(node, &["cluster", "backup", "--with-images", &path(name)]);
+    }
+    fs::write(path("key"), cluster.typed("cluster backup-key")).unwrap();
+    std::os::unix::fs::symlink("key", path("link")).unwrap();
+    for (command, name, expected) in [
+        ("cluster backup", "key", "is not a swarmlet backup"),
+        ("cluster backup", "link", "is not a swarmlet backup"),
+        ("cluster backup", "foreign", "this cluster's backup key"),
+        (
+            "volume backup --yes data",
+            "key",
+            "is not a swarmlet backup",
+        ),
+        (
+            "volume backup --yes data",
+            "own",
+            "is a backup of the cluster",
+        ),
+    ] {
+        let before = fs::read(path(name)).unwrap();
+        let refused = cluster.fails(0, 1, &words(&format!("{command} {}", path(name))));
+        assert!(refused.contains(expected), "{refused}");
+        assert_eq!(fs::read(path(name)).unwrap(), before);
+    }
+    fs::write(path("foreign"), "").unwrap();
+    let refused = cluster.fails(
+        0,
+        1,
+        &["cluster", "backup", "--with-images", &path("foreign")],
+    );
+    assert!(refused.contains("foreign.images/index"), "{refused}");
+    cluster.ok(0, &["cluster", "backup", &path("foreign")]);
+    cluster.ok(0, &["cluster", "backup", "--with-images", &path("own")]);
+}
+
+#[test]
+fn a_backup_replaces_no_object_of_something_else() {
+    let (cluster, aws) = crate::scheduled::start(1);
+    for _ in 0..2 {
+        cluster.typed("cluster backup s3://shop/prod.backup");
+    }
+    let refused = cluster.fails(0, 1, &words("volume backup data s3://shop/prod.backup"));
+    assert!(refused.contains("is a backup of the cluster"), "{refused}");
+    let store = swarmlet_aws::store::Store::at(aws.url(), "AKIA", "secret/AKIA");
+    let other = "s3://shop/other.backup".parse().unwrap();
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    runtime.block_on(store.put_bytes(&other, b"rows")).unwrap();
+    let refused = cluster.fails(0, 1, &words("cluster backup s3://shop/other.backup"));
+    assert!(refused.contains("is not a swarmlet backup"), "{refused}");
+}
+
 /// Ends the daemon, the balancer and the tasks of a node, and removes its files.
 pub(crate) fn destroy(cluster: &Cluster, node: usize) {
     cluster.kill_daemon(node);

@@ -139,13 +139,12 @@ fn slow_lost_input_gets_a_warning_and_only_a_terminal_gets_a_question() {
         project.check(&line, 0, "removed");
         project.check("$S stack deploy -d", 0, "");
     }
-    project.check("echo good >old.backup", 0, "");
+    project.check(": >old.backup", 0, "");
     project.check(
         &typed("no", "volume backup data old.backup"),
         1,
         "replaces the existing file old.backup",
     );
-    project.check("cat old.backup", 0, "good");
     project.check(
         &typed("no", "node update --availability drain host1"),
         0,

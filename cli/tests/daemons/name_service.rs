@@ -13,7 +13,10 @@ fn as_root_users_and_host_names_need_no_module_of_the_host() {
     isolated(|| {
         let etc = tempfile::tempdir().unwrap();
         for (name, content) in [
-            ("nsswitch.conf", "passwd: compat\ngroup: compat\nhosts: hesiod\n"),
+            (
+                "nsswitch.conf",
+                "passwd: compat\ngroup: compat\nhosts: hesiod\n",
+            ),
             ("hosts", "127.0.0.1 engine.test\n"),
         ] {
             let file = etc.path().join(name);

@@ -34,7 +34,10 @@ pub(crate) fn check_mount(mount: &Item<'_>) -> Option<()> {
         return check_all(keys.iter().filter_map(|key| mount.find(key)));
     }
     let marked = marked(mount);
-    check(mount, marked.split_once(':').map_or("", |(source, _)| source))
+    check(
+        mount,
+        marked.split_once(':').map_or("", |(source, _)| source),
+    )
 }
 
 /// Reports gaps in the keys that say where a volume from the top of the file is. `None` after an error.
@@ -65,7 +68,9 @@ fn check(item: &Item<'_>, marked: &str) -> Option<()> {
     let (name, state) = if let Some(name) = name_after(UNSET, marked) {
         (name, "not set")
     } else {
-        let lost = marked.split(['/', ':', '=', ',']).find(|part| is_only_gaps(part));
+        let lost = marked
+            .split(['/', ':', '=', ','])
+            .find(|part| is_only_gaps(part));
         let Some(name) = lost.and_then(|part| name_after(EMPTY, part)) else {
             return Some(());
         };

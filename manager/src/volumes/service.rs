@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use swarmlet_archive::sealed::Key;
+use swarmlet_archive::sealed::{Key, Subject};
 use swarmlet_aws::store::Store;
 use swarmlet_core::backup_schedule::{marked, recorded_backup, usual_place};
 use swarmlet_core::backup_sets::{self, Item};
@@ -182,6 +182,11 @@ async fn back_up(volumes: Volumes, mut link: Link, is_live: bool) -> Result<v1::
     store
         .check(&backup_sets::target(&given, &cluster.id, now, &item))
         .await?;
+    let (key, subject) = (
+        (volumes.key)(&state)?,
+        Subject::Volume(request.name.clone()),
+    );
+    crate::named_object::check_replaceable(&store, &given, key, subject).await?;
     let place = match backup_sets::names_object(&given) {
         true => given,
         false => backup_sets::set_location(&given, &cluster.id, now),

@@ -30,8 +30,15 @@ fn errors(text: &str) -> Vec<String> {
 #[track_caller]
 fn check(text: &str, expected: &str) {
     let found = errors(text);
-    assert_eq!(found.len(), usize::from(!expected.is_empty()), "{text}: {found:?}");
-    assert!(found.iter().all(|error| error.starts_with(expected)), "{text}: {found:?}");
+    assert_eq!(
+        found.len(),
+        usize::from(!expected.is_empty()),
+        "{text}: {found:?}"
+    );
+    assert!(
+        found.iter().all(|error| error.starts_with(expected)),
+        "{text}: {found:?}"
+    );
 }
 
 const UNSET: &str = "variable UNSET is not set, so other data would be mounted";
@@ -50,8 +57,14 @@ fn the_source_of_a_mount_needs_its_variables() {
         ("'${DEEPER:?}:/data'", UNSET),
         ("{type: volume, source: $UNSET, target: /data}", UNSET),
         ("{type: bind, source: /srv/$UNSET, target: /data}", UNSET),
-        ("{type: volume, source: v, target: /data, volume: {subpath: a$UNSET}}", UNSET),
-        ("{type: bind, source: ./a, target: /data, x-volume: a$UNSET}", UNSET),
+        (
+            "{type: volume, source: v, target: /data, volume: {subpath: a$UNSET}}",
+            UNSET,
+        ),
+        (
+            "{type: bind, source: ./a, target: /data, x-volume: a$UNSET}",
+            UNSET,
+        ),
         ("'${EMPTY}:/data'", EMPTY),
         ("'${EMPTY}/db:/data'", EMPTY),
         ("'/srv/${EMPTY}/db:/data'", EMPTY),
@@ -77,13 +90,24 @@ fn the_name_and_the_place_of_a_volume_need_their_variables() {
         ("name: $UNSET, external: true", UNSET),
         ("external: {name: data$UNSET}", UNSET),
         ("driver: $UNSET", UNSET),
-        ("driver_opts: {type: none, o: bind, device: $UNSET/db}", UNSET),
-        ("driver_opts: [type=nfs, o=addr=$UNSET, 'device=:/db']", UNSET),
+        (
+            "driver_opts: {type: none, o: bind, device: $UNSET/db}",
+            UNSET,
+        ),
+        (
+            "driver_opts: [type=nfs, o=addr=$UNSET, 'device=:/db']",
+            UNSET,
+        ),
         ("name: $EMPTY", EMPTY),
-        ("driver_opts: {type: nfs, o: addr=nas, device: ':/$EMPTY'}", EMPTY),
+        (
+            "driver_opts: {type: nfs, o: addr=nas, device: ':/$EMPTY'}",
+            EMPTY,
+        ),
         ("name: data$EMPTY, labels: {a: $UNSET}", ""),
     ] {
-        let text = format!("services: {{a: {{image: i, volumes: ['v:/data']}}}}\nvolumes: {{v: {{{keys}}}}}");
+        let text = format!(
+            "services: {{a: {{image: i, volumes: ['v:/data']}}}}\nvolumes: {{v: {{{keys}}}}}"
+        );
         check(&text, expected);
     }
 }

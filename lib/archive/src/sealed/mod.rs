@@ -26,6 +26,7 @@
 mod blob;
 mod key;
 mod read;
+mod replace;
 #[cfg(test)]
 mod tests;
 mod write;
@@ -39,6 +40,7 @@ use serde::{Deserialize, Serialize};
 pub use blob::write_blob;
 pub use key::{InvalidKey, Key};
 pub use read::Reader;
+pub use replace::{Subject, check_replaceable};
 pub use write::{Summary, Writer};
 
 /// The version of backups that are complete in themselves. New fields of the header do not need a new version.

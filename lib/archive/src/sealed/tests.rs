@@ -184,3 +184,48 @@ fn a_key_opens_the_backups_of_its_predecessors_and_of_no_successor() {
         assert_eq!(text[..cut].parse::<Key>().unwrap_err(), InvalidKey);
     }
 }
+
+#[test]
+fn a_backup_replaces_only_one_of_the_same_subject_or_an_empty_file() {
+    let key = Key::generate();
+    let of = |kind, name: &str| {
+        let name = name.to_owned();
+        let writer = Writer::new(
+            Vec::new(),
+            &key,
+            &Header {
+                kind,
+                name,
+                ..header()
+            },
+        );
+        writer.unwrap().finish().unwrap().0
+    };
+    let (volume, files) = (Subject::Volume("a".to_owned()), of(Kind::Volume, "a"));
+    for (present, subject, expected) in [
+        (vec![], &Subject::Cluster, None),
+        (of(Kind::Cluster, ""), &Subject::Cluster, None),
+        (of(Kind::Images, ""), &Subject::Images, None),
+        (of(Kind::Dump, "a"), &volume, None),
+        (files.clone(), &volume, None),
+        (files.clone(), &Subject::Cluster, Some("of volume a")),
+        (of(Kind::Dump, "b"), &volume, Some("of volume b")),
+        (of(Kind::Cluster, ""), &volume, Some("of the cluster")),
+        (of(Kind::Wal, "a"), &volume, Some("a part")),
+        (of(Kind::Difference, "a"), &volume, Some("a part")),
+        (files[..60].to_vec(), &volume, Some("damaged")),
+        (seal(&Key::generate(), b""), &volume, Some("this cluster's")),
+        (
+            b"AGE-SECRET-KEY-1".to_vec(),
+            &volume,
+            Some("not a swarmlet"),
+        ),
+        (b"\n".to_vec(), &volume, Some("not a swarmlet")),
+    ] {
+        match (check_replaceable(&present[..], &key, subject), expected) {
+            (Ok(()), None) => {}
+            (Err(error), Some(part)) => assert!(error.to_string().contains(part), "{error}"),
+            (found, _) => panic!("{found:?} instead of {expected:?}"),
+        }
+    }
+}
