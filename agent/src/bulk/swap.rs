@@ -83,6 +83,16 @@ impl Staging {
         self.0.join("created").try_exists()
     }
 
+    /// Records that the incoming data is a backup of files, and no dump.
+    pub(super) fn note_unpacking(&self) -> io::Result<()> {
+        File::create(self.0.join("unpacked"))?;
+        File::open(&self.0)?.sync_all()
+    }
+
+    pub(super) fn is_unpacked(&self) -> io::Result<bool> {
+        self.0.join("unpacked").try_exists()
+    }
+
     pub(super) fn install(&self, volume: &Path) -> io::Result<()> {
         if let Some(staged) = InPlace::open(&self.0)? {
             return staged.install();

@@ -16,6 +16,7 @@ use std::time::Duration;
 
 use swarmlet_archive::tree::{self, Listing, Source, Totals};
 use swarmlet_core::model::OperationId;
+use swarmlet_core::operations::kept;
 use swarmlet_core::operations::loader::scratch_prefix;
 use swarmlet_proto::bulk::Link;
 use swarmlet_proto::v1::volume_request::Kind;
@@ -110,7 +111,10 @@ impl Volumes {
             Kind::Unspool(_) => self.unspool(link).await.map(of_length),
             Kind::Unpack(_) => {
                 let staged = self.staging(&request).await?.ok_or_else(unstaged)?.1;
-                let unpacked = link.input.read_with(move |body| staged.unpack(body));
+                let unpacked = link.input.read_with(move |body| {
+                    staged.note_unpacking()?;
+                    staged.unpack(body)
+                });
                 let totals = unpacked.await?;
                 self.check_complete(&request).await?;
                 Ok(counted(totals))
@@ -201,15 +205,8 @@ impl Volumes {
         if let Some((volume, staging)) = self.staging(request).await? {
             if tidy.undo {
                 self.undo(&request.volume, &staging).await?;
-            } else if let Some(name) = tidy.kept_as
-                && staging.has_replaced()?
-            {
-                let kept = match self.find(&name).await? {
-                    Some(kept) => Ok(kept),
-                    None => self.runtime.create_volume(&name, &BTreeMap::new()).await,
-                };
-                let (staging, kept) = (staging.clone(), kept.map_err(io::Error::other)?);
-                blocking(move || staging.keep_replaced(&directory(&kept)?)).await?;
+            } else if let Some(name) = tidy.kept_as {
+                self.keep_replaced(&request.volume, &staging, &name).await?;
             }
             let cleared = blocking(move || staging.clear()).await;
             note_clearing(&volume.reported.name, cleared.as_ref().err());
@@ -231,6 +228,44 @@ impl Volumes {
             }
         }
         Ok(VolumeReply::default())
+    }
+
+    /// Puts the replaced data into the volume `name`. Only then it deletes the copy that this one supersedes.
+    async fn keep_replaced(&self, volume: &str, staging: &Staging, name: &str) -> io::Result<()> {
+        let is_of_files = staging.is_unpacked()?;
+        if staging.has_replaced()? {
+            let label = is_of_files.then(|| (kept::LABEL.to_owned(), volume.to_owned()));
+            let copy = match self.find(name).await? {
+                Some(copy) => Ok(copy),
+                None => {
+                    self.runtime
+                        .create_volume(name, &BTreeMap::from_iter(label))
+                        .await
+                }
+            };
+            let (staging, copy) = (staging.clone(), copy.map_err(io::Error::other)?);
+            blocking(move || staging.keep_replaced(&directory(&copy)?)).await?;
+        }
+        if !is_of_files || self.find(name).await?.is_none() {
+            return Ok(());
+        }
+        for copy in self
+            .runtime
+            .volumes()
+            .await
+            .map_err(io::Error::other)?
+            .volumes
+        {
+            let earlier = &copy.reported.name;
+            // A copy that a container uses stays until the next restore.
+            if earlier != name
+                && kept::is_superseded(&copy.reported, &copy.labels, volume)
+                && let Err(error) = self.remove(&copy).await
+            {
+                tracing::warn!(%error, "cannot delete volume {earlier}");
+            }
+        }
+        Ok(())
     }
 
     fn scratch_prefix(&self, request: &VolumeRequest) -> io::Result<String> {
@@ -377,7 +412,8 @@ impl Volumes {
             {
                 return Err(io::Error::other(format!(
                     "volume {} has its own disk, and Docker's disk has no room to keep its present data: free some space \
-                     there, or load the dump into the running task with --load COMMAND",
+                     there; to restore files without keeping it, pass --allow-data-loss; to load a dump into the running task, \
+                     pass --load COMMAND",
                     request.volume
                 )));
             }

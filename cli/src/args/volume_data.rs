@@ -187,8 +187,12 @@ pub(crate) struct VolumeRestoreArgs {
     /// For a service with a primary: do not dump the present data first
     ///
     /// The present data is lost. Use this only if it is too damaged to be dumped.
-    #[arg(long)]
+    #[arg(long, help_heading = "The present data")]
     pub(crate) no_safety_dump: bool,
+    /// For a backup of files: do not keep the present files in NAME-before-TIME
+    #[arg(long, conflicts_with_all = ["path", "add_missing_from", "load", "load_with", "at"])]
+    #[arg(help_heading = "The present data")]
+    pub(crate) allow_data_loss: bool,
     /// Replace existing data without asking
     #[arg(short, long)]
     pub(crate) yes: bool,

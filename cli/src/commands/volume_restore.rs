@@ -39,6 +39,7 @@ pub(super) async fn restore(args: &VolumeRestoreArgs, client: &Client) -> Result
         node: args.node.clone(),
         load: args.load.clone(),
         replace: args.yes,
+        allows_data_loss: args.allow_data_loss,
         skips_safety_dump: args.no_safety_dump,
         max_stop_ms: args.stop.max_stop_ms(),
         max_wait_ms: args.stop.max_wait_ms(),

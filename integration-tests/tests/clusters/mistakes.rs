@@ -53,7 +53,7 @@ fn a_volume_with_its_own_disk_is_restored_and_moved_onto_that_disk() -> Result<(
                  inside $name 'echo new >dir/file; echo new >later'; s volume restore --yes --allow-empty $name $backup
                  {is_attached}; test \"$(cat $disk/dir/file)\" = old; soon sh -c \"ls -A $disk | xargs | grep -qx dir\"
              done
-             test \"$(stat -c %a $disk)\" = 750; test \"$(cat ${{data%/*/*}}/$name-before-*/_data/later)\" = new
+             test \"$(stat -c %a $disk)\" = 750; test \"$(cat ${{data%/*/*}}/$name-before-*/_data/later | xargs)\" = 'new new'
              s node update --availability active host2; s volume move $name host2; inside $name 'echo moved >dir/file'
              refused 'swarmlet deletes nothing there' s volume rm --node host1 $name; test -e $disk/dir/file
              s volume move --yes $name host1; {is_attached}; test \"$(cat $disk/dir/file)\" = moved
@@ -81,6 +81,28 @@ fn a_restore_into_an_empty_volume_keeps_what_is_written_while_it_prepares() -> R
          kept=$(docker volume ls -q | grep -- -before-); grep "earlier data is in volume $kept" said
          data() { docker volume inspect --format '{{.Mountpoint}}' $1; }
          test "$(ls $(data busy))" = file; test "$(cat $(data $kept)/late)" = late"#,
+    )
+}
+
+#[test]
+fn a_restore_of_files_keeps_the_latest_earlier_data() -> Result<()> {
+    on(
+        &start(1)?,
+        0,
+        r#"create db --mount source=data,target=/data 127.0.0.1:9/box; create idle --mount source=more,target=/data 127.0.0.1:9/box
+         copies() { docker volume ls -q | grep -- -before-; }
+         kept() { test "$(for name in $(copies); do cat $(docker volume inspect -f '{{.Mountpoint}}' $name)/file; done | xargs)" = "$1"; }
+         restore() { inside db "echo $1 >file"; shift; s volume restore --yes "$@"; test "$(inside db 'cat file')" = saved; }
+         inside db 'echo saved >file'; inside idle 'echo more >file'; s volume backup data files; s volume backup data files
+         refused 'is a backup of volume data' s volume backup --yes more files; refused 'of volume data' s cluster backup files
+         s volume backup data dump --dump 'cat /data/file' --load 'cat >/data/file'
+         restore one --allow-empty data dump; restore two data files; soon kept 'one two'
+         refused "Volume $(copies | tail -n 1), with the files" s volume restore data files
+         restore three data files; soon kept 'one three'
+         restore four --allow-data-loss data files; kept 'one three'
+         earlier=$(copies | tail -n 1); soon s volume use $earlier host1; s volume backup $earlier undo
+         s volume restore --yes data undo; test "$(inside db 'cat file')" = three; soon kept 'one three saved'
+         s service scale db=0; for _ in 1 2 3; do s volume restore --yes data files; done; soon kept 'one three saved'"#,
     )
 }
 

@@ -3,7 +3,6 @@
 use std::io::{self, Cursor, Read};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use swarmlet_core::backup_sets::time_name;
 use swarmlet_core::command::Command;
 use swarmlet_core::losses::Request;
 use swarmlet_core::model::{
@@ -13,7 +12,7 @@ use swarmlet_core::operations::members::{
     MemberVolumes, backup_record, incomplete_data, plan_primary_load, primary_of, restore_advice,
     way_back,
 };
-use swarmlet_core::operations::{loader, plan_empty};
+use swarmlet_core::operations::{kept, loader, plan_empty};
 use swarmlet_core::state::State;
 use swarmlet_proto::bulk::{Inlet, Reader};
 use swarmlet_proto::v1;
@@ -278,7 +277,7 @@ impl Volumes {
         let state = &*self.raft.state();
         let mut operation = new_operation(plan_empty(state, name)?, Operation::MAX_STOP)?;
         operation.data = backup_record(state, name).map(Volume::data);
-        operation.kept_as = Some(format!("{name}-before-{}", time_name(self.raft.now())));
+        operation.kept_as = Some(kept::new_name(state, name, self.raft.now()));
         let mut node = self.connect(&planned(operation.target.as_ref())?).await?;
         self.note(format!(
             "creating an empty volume {name} on {}",

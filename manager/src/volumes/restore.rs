@@ -4,15 +4,15 @@ use std::io::Read;
 use std::time::{Duration, Instant};
 
 use swarmlet_archive::sealed::Key;
-use swarmlet_core::backup_sets::time_name;
 use swarmlet_core::losses::Request;
 use swarmlet_core::model::{
     Dump, Operation, OperationAction as Action, OperationKind, OperationPhase as Phase,
 };
 use swarmlet_core::operations::{
-    loader, plan_load, plan_restore, plan_verify, running_user, unused_name,
+    kept, loader, plan_load, plan_restore, plan_verify, running_user, unused_name,
 };
 use swarmlet_core::schema;
+use swarmlet_core::state::State;
 use swarmlet_core::{anonymous_data, inner_volumes, untied_writers};
 use swarmlet_proto::v1;
 use swarmlet_proto::v1::volume_request::Kind;
@@ -55,6 +55,8 @@ pub struct VolumeRestore {
     pub allows_empty: bool,
     /// Whether a load into a primary may replace the present data without a dump of it.
     pub skips_safety_dump: bool,
+    /// Whether a restore of files deletes the present ones, instead of keeping them.
+    pub allows_data_loss: bool,
     /// Whether a restored cluster asks for it, and no user.
     pub is_automatic: bool,
     /// Whether existing data may be replaced.
@@ -76,6 +78,7 @@ impl VolumeRestore {
             skips_failed: false,
             allows_empty: false,
             skips_safety_dump: false,
+            allows_data_loss: false,
             is_automatic: false,
             replace: true,
             max_stop: Operation::MAX_STOP,
@@ -184,12 +187,11 @@ impl Volumes {
         let loading = Loading::plan(state, request, &opened, &operation)?;
         let mut node = self.connect(&planned(operation.target.as_ref())?).await?;
         let found = node.ask(any_copy(name, Kind::Measure(NOTHING))).await?;
-        let hostname = &node.hostname;
-        // A restore into an empty volume needs no confirmation, so it must keep any files that tasks write while it unpacks.
+        let hostname = node.hostname.clone();
         let target = operation.target.as_ref().and_then(|id| state.node(id));
         let can_keep = target.is_some_and(|target| schema::can_load(state, target));
-        if loading.is_some() || (found.files == 0 && can_keep) {
-            operation.kept_as = Some(format!("{name}-before-{}", time_name(self.raft.now())));
+        if loading.is_some() || (can_keep && !request.allows_data_loss) {
+            operation.kept_as = Some(kept::new_name(state, name, self.raft.now()));
         }
         if loading.is_some()
             && request.max_stop == Operation::MAX_STOP
@@ -208,6 +210,9 @@ impl Volumes {
                 .filter(|_| !request.replace),
         );
         reasons.extend(replaced_files(state, &operation, name, &found)?);
+        if loading.is_none() && operation.kept_as.is_some() && found.files > 0 {
+            reasons.extend(superseded_copies(state, &operation, &mut node).await?);
+        }
         reasons.extend(unused.clone().filter(|_| !is_own_name && !request.replace));
         let question = format!("This restores volume {name} on {hostname} from {origin}.");
         self.confirm(request.replace, &question, &reasons)?;
@@ -282,6 +287,9 @@ impl Volumes {
                 "The earlier data {is} in volume {kept}, which `swarmlet volume ls --copies` lists. Check the restored data \
                  first. To delete the earlier data, run `swarmlet volume rm --node {hostname} {kept}`."
             ));
+            if loading.is_none() {
+                said.push("The next restore of files replaces this copy.".to_owned());
+            }
         }
         if is_outdated && state.backup_schedule().is_some() {
             said.push("A newer backup still contains the data that this restore replaced: check the volume, then run \
@@ -371,4 +379,27 @@ impl Volumes {
         node.check_room(&dump, if needed > 0 { needed } else { dump.bytes })?;
         Ok(dump)
     }
+}
+
+/// Names the copies that the target deletes once it has kept the present files. Only the node knows their labels.
+async fn superseded_copies(
+    state: &State,
+    operation: &Operation,
+    node: &mut NodeLink,
+) -> Result<Vec<String>> {
+    let (name, mut reasons) = (&operation.volumes[0], Vec::new());
+    let report = state.node_volumes(&planned(operation.target.as_ref())?);
+    let copies = report.into_iter().flat_map(|report| &report.volumes);
+    let copies: Vec<_> = copies
+        .filter(|copy| kept::is_unused_copy(copy, name))
+        .collect();
+    for copy in copies {
+        let found = node
+            .ask(any_copy(&copy.name, Kind::Measure(NOTHING)))
+            .await?;
+        if kept::is_superseded(copy, &found.labels, name) {
+            reasons.extend(losses(state, Request::ReplaceKeptCopy(&copy.name))?);
+        }
+    }
+    Ok(reasons)
 }

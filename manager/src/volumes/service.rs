@@ -262,6 +262,7 @@ async fn use_backup(
         skips_failed: asked.skips_failed,
         allows_empty: asked.allows_empty,
         skips_safety_dump: asked.skips_safety_dump,
+        allows_data_loss: asked.allows_data_loss,
         is_automatic: false,
         replace: asked.replace,
         max_stop: Duration::from_millis(asked.max_stop_ms),

@@ -22411,6 +22411,9 @@ pub struct RestoreVolumeRequest {
     /// No backup is read: the volume gets the files that only its copy on this node has.
     #[prost(string, optional, tag = "704")]
     pub missing_from: ::core::option::Option<::prost::alloc::string::String>,
+    /// A restore of files deletes the present ones, instead of keeping them.
+    #[prost(bool, tag = "705")]
+    pub allows_data_loss: bool,
     /// The state of a continuous backup.
     #[prost(oneof = "restore_volume_request::At", tags = "702, 703")]
     pub at: ::core::option::Option<restore_volume_request::At>,

@@ -19,7 +19,7 @@
 //! | a volume is given up, or gets another copy | a task may still write to the present one | the data in use |
 //! | a copy is deleted | it may be the last one | its files |
 //! | the latest backup is restored | it would roll a database back that has only lost one member, or the data exists and has a continuous backup | |
-//! | a restore or a move replaces files, or loads a dump | | the data in use; files on the target |
+//! | a restore or a move replaces files, or loads a dump | | the data in use; files on the target; the copy from the last restore |
 //!
 //! # Invariants
 //!
@@ -85,6 +85,8 @@ pub enum Request<'a> {
     },
     /// A restore or a move replaces the directory of a volume on its target.
     ReplaceFiles(&'a Operation, &'a PresentFiles<'a>),
+    /// A restore of files deletes this copy from the restore before it.
+    ReplaceKeptCopy(&'a str),
     /// A dump is loaded into a running task.
     Load(&'a Operation),
     /// `cluster backups rm`, with all sets of the location, and the one to remove.
@@ -172,6 +174,7 @@ pub fn assess(state: &State, request: Request<'_>) -> Result<Vec<Loss>, Refusal>
         Request::RemoveStack(name) => Ok(stack_removal::left_behind(state, name)),
         Request::DeleteStack(name) => Ok(stack_removal::deletion_losses(state, name)),
         Request::RemoveBackupSet(sets, set) => backups::remove_set(state, sets, set),
+        Request::ReplaceKeptCopy(name) => Ok(vec![restores::replace_kept_copy(name)]),
         Request::ChangeNodes(names, action) => nodes::assess(state, names, action),
         Request::GiveUpVolume(name) => {
             check_fenced(state, name)?;

@@ -131,6 +131,12 @@ pub(super) fn replace_files(
         .collect()
 }
 
+pub(super) fn replace_kept_copy(name: &str) -> Loss {
+    let text =
+        format!("Volume {name}, with the files from before the last restore, will be deleted.");
+    LossKind::Data.of(name, text)
+}
+
 pub(super) fn load(state: &State, load: &Operation) -> Vec<Loss> {
     let name = load.volumes.concat();
     let Some(members) = MemberVolumes::of(state, &name) else {

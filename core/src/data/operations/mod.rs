@@ -51,6 +51,7 @@
 //! If the source of an abandoned move is lost before that clean-up, the target has the last copy. It then completes the
 //! installation instead. The owner stays, because tasks may have written there since: the user chooses.
 
+pub mod kept;
 pub mod live;
 #[cfg(test)]
 mod live_tests;
