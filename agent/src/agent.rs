@@ -280,7 +280,7 @@ impl Agent {
         let (publisher, executor, carrier) = streams(&identities, &runtime, &scope, &sink, &stop);
         let cleaner = Cleaner::new(&runtime, &scope, &identities, &connected);
         let credentials = Credentials::new(&scope, &identities, &connected, &store, &suggested);
-        evictor::start(runtime.clone(), scope.clone(), stop.clone());
+        evictor::start(&runtime, &scope, told.reservations, &stop);
         let session = Session {
             agent: random(),
             sink,

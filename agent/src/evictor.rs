@@ -3,15 +3,18 @@
 //! Other programs hardly run at that time, because they must read their code from the disk again and again. The daemon's
 //! code is [locked](oom::lock_code). This separate thread waits for no other part of the agent, and not for the engine.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::read_to_string;
 use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use swarmlet_core::eviction::{EvictionCandidate, MemoryPressure, MemorySample, choose_victim};
-use swarmlet_core::model::RuntimeKind;
+use swarmlet_core::eviction::{
+    EvictionCandidate, HostProcess, MemoryPressure, MemorySample, choose_victim, largest_other_tree,
+};
+use swarmlet_core::model::{RuntimeKind, TaskId};
 use swarmlet_primitives::byte_size;
+use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use crate::host_use::kibibytes;
@@ -22,21 +25,38 @@ use crate::task_use::{all_processes, memory_of};
 /// A sample takes microseconds, and the kill must come well before the managers miss the node.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 
+/// The hexadecimal digits of a container's identifier.
+const ID_LENGTH: usize = 64;
+
+/// The bytes of memory that the containers of tasks reserve, by the identifiers of their parts.
+pub(crate) type Reservations = BTreeMap<TaskId, u64>;
+
 /// Starts the thread, which runs until `stop` is cancelled.
-pub(crate) fn start(runtime: Arc<dyn Runtime>, scope: Scope, stop: CancellationToken) {
+pub(crate) fn start(
+    runtime: &Arc<dyn Runtime>,
+    scope: &Scope,
+    reservations: watch::Receiver<Reservations>,
+    stop: &CancellationToken,
+) {
+    let (runtime, scope, stop) = (runtime.clone(), scope.clone(), stop.clone());
     let builder = thread::Builder::new().name("evictor".to_owned());
-    if let Err(error) = builder.spawn(move || run(runtime.as_ref(), &scope, &stop)) {
+    if let Err(error) = builder.spawn(move || run(runtime.as_ref(), &scope, &reservations, &stop)) {
         tracing::warn!(%error, "cannot watch the host's memory");
     }
 }
 
-fn run(runtime: &dyn Runtime, scope: &Scope, stop: &CancellationToken) {
+fn run(
+    runtime: &dyn Runtime,
+    scope: &Scope,
+    reservations: &watch::Receiver<Reservations>,
+    stop: &CancellationToken,
+) {
     let (started, mut pressure) = (Instant::now(), MemoryPressure::default());
     let measure = || sample(started.elapsed(), |path| read_to_string(path).ok());
     while !stop.is_cancelled() {
         if let Some(host) = measure()
             && pressure.needs_eviction(host)
-            && let Some((victim, memory_bytes)) = find_victim(runtime.kind(), runtime.processes(scope), &host)
+            && let Some((victim, memory_bytes)) = find_victim(runtime.kind(), runtime.processes(scope), reservations, &host)
             // The search takes seconds on such a host. The kernel may have killed the cause meanwhile.
             && measure().is_some_and(|now| now.is_short())
         {
@@ -60,15 +80,19 @@ fn run(runtime: &dyn Runtime, scope: &Scope, stop: &CancellationToken) {
 fn find_victim(
     runtime: RuntimeKind,
     mut containers: Vec<ContainerProcesses>,
+    reservations: &watch::Receiver<Reservations>,
     host: &MemorySample,
 ) -> Option<(ContainerProcesses, u64)> {
     let of_tasks = containers.iter().flat_map(|container| &container.pids);
-    let largest_other_bytes = largest_process_except(&of_tasks.copied().collect());
+    let own = of_tasks.copied().chain([std::process::id()]).collect();
+    let largest_other_bytes = largest_tree_except(&own).max(largest_container_except(&own));
     let rate = |container: &ContainerProcesses| {
+        let reserved_bytes = reservations.borrow().get(&container.task).copied();
         let mut pids = container.pids.iter();
         pids.find_map(|&pid| {
             Some(EvictionCandidate {
                 memory_bytes: memory_of(runtime, pid, &container.id)?,
+                reserved_bytes: reserved_bytes.unwrap_or_default(),
                 oom_score_adj: oom::adjustment_of(pid).ok()?,
             })
         })
@@ -86,14 +110,38 @@ fn find_victim(
     ))
 }
 
-/// The private memory of the largest other process, in bytes.
-fn largest_process_except(excluded: &BTreeSet<u32>) -> u64 {
-    let others = all_processes().filter(|pid| !excluded.contains(pid));
-    let sizes = others.filter_map(|pid| {
+fn largest_tree_except(own: &BTreeSet<u32>) -> u64 {
+    let processes = all_processes().filter_map(|pid| {
         let status = read_to_string(format!("/proc/{pid}/status")).ok()?;
-        kibibytes(&status, "RssAnon:")
+        let parent = status.lines().find_map(|line| line.strip_prefix("PPid:"))?;
+        let process = HostProcess {
+            parent: parent.trim().parse().ok()?,
+            memory_bytes: kibibytes(&status, "RssAnon:").unwrap_or_default() << 10,
+        };
+        Some((pid, process))
     });
-    sizes.max().unwrap_or_default() << 10
+    largest_other_tree(&processes.collect(), own)
+}
+
+/// Other containers are measured like those of tasks, with their files in memory. The daemon's own may be the whole host.
+fn largest_container_except(own: &BTreeSet<u32>) -> u64 {
+    let (mut others, mut excluded) = (BTreeMap::new(), BTreeSet::new());
+    for pid in all_processes() {
+        let groups = read_to_string(format!("/proc/{pid}/cgroup")).unwrap_or_default();
+        let words = groups.split(|c: char| !c.is_ascii_hexdigit());
+        for id in words.filter(|word| word.len() == ID_LENGTH) {
+            if own.contains(&pid) {
+                excluded.insert(id.to_owned());
+            } else {
+                others.insert(id.to_owned(), pid);
+            }
+        }
+    }
+    others.retain(|id, _| !excluded.contains(id));
+    let sizes = others
+        .iter()
+        .filter_map(|(id, &pid)| memory_of(RuntimeKind::Docker, pid, id));
+    sizes.max().unwrap_or_default()
 }
 
 fn sample(at: Duration, read: impl Fn(&str) -> Option<String>) -> Option<MemorySample> {

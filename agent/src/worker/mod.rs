@@ -70,6 +70,7 @@ use crate::check::primary::{ClaimReport, PrimaryChecker};
 use crate::check::{Checker, Report};
 use crate::connection::Connection;
 use crate::credentials::Credentials;
+use crate::evictor::Reservations;
 use crate::files::Files;
 use crate::network::listening::{Listener, Listening};
 use crate::network::{HostNetwork, OwnTasks};
@@ -127,6 +128,7 @@ pub(crate) struct Worker {
     routed: watch::Receiver<u64>,
     network: Arc<dyn HostNetwork>,
     own_tasks: watch::Sender<OwnTasks>,
+    reservations: watch::Sender<Reservations>,
     /// The number of the own tasks that the host connects.
     connected: watch::Receiver<u64>,
     session: watch::Receiver<Connection>,
@@ -160,6 +162,7 @@ pub(crate) struct Told {
     pub(crate) statuses: watch::Receiver<Outbox>,
     /// Whether the engine answers.
     pub(crate) engine: watch::Receiver<bool>,
+    pub(crate) reservations: watch::Receiver<Reservations>,
 }
 
 /// The result of a call.
@@ -223,6 +226,7 @@ impl Worker {
             routed: ends.routed,
             network,
             own_tasks: ends.own_tasks,
+            reservations: watch::Sender::default(),
             connected: ends.connected,
             session,
             alone_since: Some(Instant::now()),
@@ -239,6 +243,7 @@ impl Worker {
             stopping_writers: Vec::new(),
         };
         let told = Told {
+            reservations: worker.reservations.subscribe(),
             statuses,
             engine: answers,
         };

@@ -33,6 +33,22 @@ impl Worker {
             .send_if_modified(|own| own.replace(own.complete || looked, tasks));
     }
 
+    /// Tells the evictor how much memory each container reserves.
+    pub(super) fn publish_reservations(&self) {
+        let tasks = self
+            .entries
+            .values()
+            .filter_map(|entry| entry.task.as_ref());
+        let reserved = tasks.flat_map(|task| {
+            let sidecars = task.spec.sidecars().map(|sidecar| &sidecar.resources);
+            let resources = [&task.spec.resources].into_iter().chain(sidecars);
+            task.part_ids()
+                .zip(resources.map(|part| part.reservations.memory_bytes))
+        });
+        let reserved = reserved.filter(|(_, bytes)| *bytes > 0);
+        self.reservations.send_replace(reserved.collect());
+    }
+
     /// Whether the agent has seen all containers of this node since it started, except those that the runtime cannot
     /// inspect.
     fn has_looked(&self) -> bool {

@@ -42,6 +42,7 @@ impl Worker {
         // Published before anything is started, because a new container may get the address of one that is gone.
         self.publish_own();
         self.publish_own_tasks();
+        self.publish_reservations();
         let unclear = self.entries.values().any(Entry::is_unclear);
         for id in &ids {
             self.settle_task(id, moment, unclear);

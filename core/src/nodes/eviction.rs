@@ -6,7 +6,10 @@
 //!
 //! Little available memory alone kills nothing: a host may live like that for months, for instance with the cache of ZFS.
 //! Its processes must also spend most of their time waiting for memory.
+//!
+//! Unlike the kernel, the node compares whole containers and process trees, and knows the reservations of tasks.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::diagnosis::memory::low_memory_threshold;
@@ -16,6 +19,9 @@ const STALL_PERIOD: Duration = Duration::from_secs(2);
 
 /// The engine needs this time to unmount what a killed container had in memory.
 const PAUSE_AFTER_KILL: Duration = Duration::from_secs(5);
+
+/// Real process trees have a few dozen levels.
+const MAX_TREE_DEPTH: usize = 256;
 
 /// The kernel never kills a process with this adjustment.
 const EXEMPT: i32 = -1000;
@@ -89,13 +95,45 @@ impl MemoryPressure {
 pub struct EvictionCandidate {
     /// The memory of all its processes, and of its files in memory.
     pub memory_bytes: u64,
+    /// Zero without a reservation.
+    pub reserved_bytes: u64,
     /// In thousandths of the host's memory, as in proc_pid_oom_score_adj(5).
     pub oom_score_adj: i32,
 }
 
-/// The position of the container to kill: the one with the highest score, by the kernel's formula.
+/// A process of the host.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct HostProcess {
+    /// Zero for the first process.
+    pub parent: u32,
+    /// Its private memory.
+    pub memory_bytes: u64,
+}
+
+/// The memory of the largest process tree without a process of `own`, such as a build or a container outside of swarmlet.
 ///
-/// `largest_other_bytes` is the memory of the largest process that belongs to no task. If that process has caused the
+/// `own` are the daemon and the processes of tasks. Their ancestors, such as init, run unrelated programs, so each of them
+/// counts alone, and its other children begin separate trees.
+#[must_use]
+pub fn largest_other_tree(processes: &BTreeMap<u32, HostProcess>, own: &BTreeSet<u32>) -> u64 {
+    // The list is not read at one moment, so it may have a cycle.
+    let lineage = |pid: u32| {
+        let parent = |pid: &u32| Some(processes.get(pid)?.parent).filter(|parent| *parent != 0);
+        std::iter::successors(Some(pid), parent).take(MAX_TREE_DEPTH)
+    };
+    let shared: BTreeSet<u32> = own.iter().flat_map(|&pid| lineage(pid)).collect();
+    let mut trees = BTreeMap::<u32, u64>::new();
+    for (&pid, process) in processes.iter().filter(|(pid, _)| !own.contains(pid)) {
+        let root = lineage(pid).take_while(|pid| !shared.contains(pid)).last();
+        *trees.entry(root.unwrap_or(pid)).or_default() += process.memory_bytes;
+    }
+    trees.into_values().max().unwrap_or_default()
+}
+
+/// The position of the container to kill: the one with the highest score, by the kernel's formula. Containers within their
+/// reservations count only if there is no other.
+///
+/// `largest_other_bytes` is the memory of the largest container or process tree that belongs to no task. If that has caused the
 /// shortage, it would also take the memory of each killed container, so there is no victim.
 #[must_use]
 pub fn choose_victim(
@@ -107,15 +145,19 @@ pub fn choose_victim(
         let adjustment = i128::from(candidate.oom_score_adj) * i128::from(host.total_bytes) / 1000;
         i128::from(candidate.memory_bytes) + adjustment
     };
-    let killable = || {
-        let all = candidates.iter().enumerate();
-        all.filter(|(_, candidate)| candidate.oom_score_adj > EXEMPT)
-    };
-    let largest_bytes = killable().map(|(_, found)| found.memory_bytes).max()?;
+    let exceeds = |candidate: &EvictionCandidate| candidate.memory_bytes > candidate.reserved_bytes;
+    let mut killable: Vec<_> = candidates.iter().enumerate().collect();
+    killable.retain(|(_, candidate)| candidate.oom_score_adj > EXEMPT);
+    if killable.iter().any(|(_, candidate)| exceeds(candidate)) {
+        killable.retain(|(_, candidate)| exceeds(candidate));
+    }
+    let largest_bytes = killable.iter().map(|(_, found)| found.memory_bytes).max()?;
     if largest_other_bytes > largest_bytes.max(host.threshold_bytes()) {
         return None;
     }
-    let (position, _) = killable().max_by_key(|(_, candidate)| score(candidate))?;
+    let (position, _) = killable
+        .into_iter()
+        .max_by_key(|(_, candidate)| score(candidate))?;
     Some(position)
 }
 
@@ -189,11 +231,65 @@ mod tests {
         for (containers, other_mib, expected) in cases {
             let candidate = |&(mib, oom_score_adj): &(u64, i32)| EvictionCandidate {
                 memory_bytes: mib << 20,
+                reserved_bytes: 0,
                 oom_score_adj,
             };
             let candidates: Vec<_> = containers.iter().map(candidate).collect();
             let victim = choose_victim(&sample(0, 5, None), &candidates, other_mib << 20);
             assert_eq!(victim, expected, "{containers:?}, others: {other_mib} MiB");
+        }
+    }
+
+    #[test]
+    fn a_container_within_its_reservation_goes_last() {
+        let cases: [(&[_], u64, _); 6] = [
+            (&[(700, 700, 0), (100, 0, 0)], 40, Some(1)),
+            (&[(701, 700, 0), (100, 0, 0)], 40, Some(0)),
+            (&[(700, 700, 1000), (100, 50, -999)], 40, Some(1)),
+            (&[(100, 200, 0), (700, 700, 0), (9, 0, -1000)], 40, Some(1)),
+            (&[(700, 700, 0), (100, 0, 0)], 101, None),
+            (&[(300, 700, 0)], 605, None),
+        ];
+        for (containers, other_mib, expected) in cases {
+            let candidate =
+                |&(mib, reserved_mib, oom_score_adj): &(u64, u64, i32)| EvictionCandidate {
+                    memory_bytes: mib << 20,
+                    reserved_bytes: reserved_mib << 20,
+                    oom_score_adj,
+                };
+            let candidates: Vec<_> = containers.iter().map(candidate).collect();
+            let victim = choose_victim(&sample(0, 5, None), &candidates, other_mib << 20);
+            assert_eq!(victim, expected, "{containers:?}, others: {other_mib} MiB");
+        }
+    }
+
+    #[test]
+    fn other_processes_count_as_trees() {
+        // Init, the daemon, and a shim with a task.
+        let base = [(1, 0, 10), (2, 1, 500), (3, 1, 5), (4, 3, 300)];
+        let cases: [(&[_], u64); 5] = [
+            (&[], 10),
+            (&[(5, 1, 5), (6, 5, 150), (7, 5, 150), (8, 7, 300)], 605),
+            (&[(5, 1, 150), (6, 1, 200), (7, 3, 100)], 200),
+            (&[(5, 2, 20), (6, 5, 20), (7, 2, 30)], 40),
+            (&[(5, 6, 20), (6, 5, 20), (7, 99, 30), (8, 7, 30)], 60),
+        ];
+        for (others, expected) in cases {
+            let process = |&(pid, parent, memory_bytes): &(u32, u32, u64)| {
+                (
+                    pid,
+                    HostProcess {
+                        parent,
+                        memory_bytes,
+                    },
+                )
+            };
+            let processes = base.iter().chain(others).map(process).collect();
+            assert_eq!(
+                largest_other_tree(&processes, &[2, 4].into()),
+                expected,
+                "{others:?}"
+            );
         }
     }
 }

@@ -106,6 +106,26 @@ fn a_restore_of_files_keeps_the_latest_earlier_data() -> Result<()> {
     )
 }
 
+/// The hosts see all processes of this machine, so no other program may be larger than the tasks.
+#[test]
+fn a_full_host_kills_no_task_for_a_build_and_a_reserved_one_last() -> Result<()> {
+    swarmlet_integration_tests::alone();
+    on(
+        &start(1)?,
+        0,
+        r#"hold() { echo "/bin/busybox dd if=/dev/zero bs=$1M count=1 | sleep 9999"; }
+         create db --restart-condition none --reserve-memory 800M 127.0.0.1:9/box sh -c "$(hold 700)"
+         create web --restart-condition none 127.0.0.1:9/box sh -c "$(hold 600)"
+         docker run -d --name build 127.0.0.1:9/box sh -c "for _ in 1 2 3 4; do $(hold 200) & done; wait"
+         soon sh -c 'docker stats --no-stream build | grep " 80[0-9.]*MiB /"'
+         sed 's/^MemAvailable:.*/MemAvailable: 1000 kB/; s/^SwapFree:.*/SwapFree: 0 kB/' /proc/meminfo >meminfo; : >pressure
+         test ! -e /proc/pressure/memory || mount --bind pressure /proc/pressure/memory
+         mount --bind meminfo /proc/meminfo; sleep 6
+         has() { s service ps --no-trunc $1 | grep "$2"; }; has db Running; has web Running; test $(docker ps -q | wc -l) = 3
+         docker rm -f build; soon has web 'out of memory'; has db Running; soon has db 'out of memory'"#,
+    )
+}
+
 #[test]
 fn the_removal_of_a_preview_keeps_only_a_volume_whose_restore_succeeds() -> Result<()> {
     on(
