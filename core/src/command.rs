@@ -354,6 +354,15 @@ pub enum Command {
         /// Its version as the proposer saw it.
         expected: Version,
     },
+    /// Gives each slot of a database a named volume for its slot data, without replacing a task.
+    NameVolume {
+        /// The service.
+        id: ServiceId,
+        /// The name of the service, or of its sidecar.
+        owner: String,
+        /// The path in that container.
+        path: String,
+    },
     /// Starts or ends a run of a job with triggers, or records a due time that starts none.
     StepJob(crate::model::JobStep),
     /// Starts a rebalance: tasks of a service move to nodes that have fewer of them.

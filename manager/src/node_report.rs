@@ -160,16 +160,15 @@ pub(crate) fn statuses(
             container.id = cut(mem::take(&mut container.id), TaskStatus::MAX_TEXT_BYTES);
             container.listening.truncate(MAX_PORTS);
             container.unbound.truncate(MAX_PORTS);
-            let of_sidecars = container
-                .sidecars
-                .iter_mut()
-                .flat_map(|sidecar| &mut sidecar.volume_files);
-            let files = container.volume_files.iter_mut().chain(of_sidecars);
-            let lists =
-                files.flat_map(|files| [&mut files.above_empty_mount, &mut files.found_in_mount]);
-            for paths in lists.chain([&mut container.image_volumes]) {
+            let bound = |paths: &mut Vec<String>| {
                 paths.retain(|path| path.len() <= TaskStatus::MAX_TEXT_BYTES);
                 paths.truncate(ContainerStatus::MAX_IMAGE_VOLUMES);
+            };
+            bound(&mut container.image_volumes);
+            for files in container.volume_files_mut() {
+                bound(&mut files.above_empty_mount);
+                bound(&mut files.found_in_mount);
+                bound(&mut files.changed);
             }
             container.sidecars.truncate(Sidecar::MAX_PER_TASK);
             for sidecar in &mut container.sidecars {

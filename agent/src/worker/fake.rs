@@ -43,6 +43,7 @@ pub(crate) fn task(id: u128, edit: impl FnOnce(&mut Task)) -> Task {
         generic_names: Default::default(),
         interruption: None,
         may_start_alone: None,
+        succession: None,
         primary_check: None,
         dependencies: None,
         volume_identities: Default::default(),

@@ -18,6 +18,7 @@ pub(crate) fn with_container(id: u128, container: ContainerSpec) -> Task {
         generic_names: Default::default(),
         interruption: None,
         may_start_alone: None,
+        succession: None,
         primary_check: None,
         dependencies: None,
         volume_identities: Default::default(),

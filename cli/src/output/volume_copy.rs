@@ -37,6 +37,7 @@ pub(crate) fn volume_copies(state: &State) -> Vec<ShownCopy> {
                 _ if copy.is_shared => "shared",
                 Some(_) => "left over",
                 None if list.is_given_up(name) => "given up",
+                None if copy.left.is_some() => "left by a task",
                 None => "no record",
             };
             rows.push(ShownCopy {

@@ -35,6 +35,7 @@ mod restarts;
 mod restore;
 mod restored_volume;
 mod service;
+mod slot_data;
 mod stack;
 mod task;
 #[cfg(test)]
@@ -206,6 +207,9 @@ fn one(state: &mut State, change: Change, command: &Command) -> Outcome {
         Command::StepRelease(step) => release::step(state, change, step),
         Command::OpenGate { id, deployment } => gate::open(state, change, id, deployment),
         Command::HandOver { id, expected } => gate::hand_over(state, change, id, *expected),
+        Command::NameVolume { id, owner, path } => {
+            slot_data::name_volume(state, change, id, owner, path)
+        }
         Command::EndWait { id, expected } => update::end_wait(state, change, id, *expected),
         Command::StepJob(step) => job_run::step(state, change, step),
         Command::StartRebalance {

@@ -47,6 +47,7 @@ pub(super) fn create(
         former_ports: rules::handover::former_ports(state, None, &spec.ports),
         failed_requests: FailedRequests::default(),
         prefers_start_first: spec.suits_start_first() && rules::is_in_force(state, rules::GATES),
+        has_slot_data: false,
         id: id.clone(),
         version: change.index,
         created_at: change.at,

@@ -311,6 +311,26 @@ pub(super) fn identify_volumes(state: &mut State, node: &NodeId, present: &[Repo
     }
 }
 
+/// Gives a stack the copies that its tasks have left behind.
+pub(super) fn claim_left_copies(state: &mut State, node: &NodeId, present: &[ReportedVolume]) {
+    for copy in present {
+        let owner = copy.left.as_ref().and_then(|left| {
+            let named = state.stacks().filter(|stack| stack.name == left.stack);
+            // The deletion of a stack ends before its name is deployed again.
+            let latest = named.max_by_key(|stack| (stack.ended_at.is_none(), stack.ended_at));
+            latest.map(|stack| stack.id.clone())
+        });
+        if let Some(stack) = owner.and_then(|id| state.stacks.get_mut(&id)) {
+            let volume = CreatedVolume {
+                name: copy.name.clone(),
+                node: node.clone(),
+                identity: Some(copy.identity.clone()),
+            };
+            add(stack, volume);
+        }
+    }
+}
+
 /// Exempts restored volumes from the deletions that are in progress.
 pub(super) fn spare_volumes(state: &mut State, names: &[String]) {
     let is_named = |volume: &CreatedVolume| names.contains(&volume.name);

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::{Change, Outcome, Rejection, failure, operation, release, restarts, volume};
+use super::{Change, Outcome, Rejection, failure, operation, release, restarts, slot_data, volume};
 use crate::changed::Changed;
 use crate::command::NewTask;
 use crate::model::{
@@ -112,6 +112,7 @@ fn made(service: &Service, new: &NewTask, change: Change) -> Task {
         service_labels: BTreeMap::new(),
         interruption: None,
         may_start_alone: None,
+        succession: None,
         primary_check: None,
         dependencies: None,
         moving: false,
@@ -285,6 +286,7 @@ pub(super) fn report(
     }
     if !before.state.is_terminal() {
         changed.extend(restarts::note(state, change, id, &before));
+        changed.extend(slot_data::note(state, id));
     }
     Ok(changed)
 }

@@ -36,6 +36,7 @@ pub(super) fn set_spec(
         return Err(Rejection::ModeChange);
     }
     let mut spec = spec.clone();
+    rules::slot_mounts::keep(state, &service.spec, &mut spec);
     // During a handover, two services have the same port, and both can still be changed.
     let has_same_ports =
         spec.ports == service.spec.ports && rules::is_in_force(state, rules::GATES);

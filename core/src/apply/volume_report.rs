@@ -48,6 +48,7 @@ pub(super) fn report(state: &mut State, change: Change, report: &VolumeReport) -
     }
     changed.extend(identify(state, change, node));
     super::stack::identify_volumes(state, node, &report.present);
+    super::stack::claim_left_copies(state, node, &report.present);
     if is_first && !report.is_partial {
         changed.extend(note_losses(state, change, node));
     }

@@ -110,22 +110,14 @@ pub fn directories(state: &State, name: &str) -> Vec<String> {
     found.iter().filter(is_outermost).cloned().collect()
 }
 
-/// The paths of a running task whose data is in no named volume, and ends or stays behind if the task leaves its node.
+/// The `VOLUME`s of a running task whose data is not in the mount above them, and stays behind if the task leaves its node.
 #[must_use]
-pub fn unnamed_paths<'a>(task: &'a Task, node: &Node) -> Vec<&'a str> {
-    let Some(main) = task.spec.container().filter(|_| serves(task)) else {
-        return Vec::new();
-    };
-    let is_inside = |path: &str| {
-        let volume = InnerVolume::at(&main.mounts, path);
-        keeps(node) && volume.is_some_and(|volume| volume.keeping == Keeping::Inside)
-    };
-    let of_image = declared(task).filter(|path| !has_mount_at(main, path) && !is_inside(path));
-    let anonymous = main.mounts.iter().filter(|mount| {
-        mount.kind == MountKind::Volume && mount.source.is_empty() && !mount.read_only
-    });
-    let anonymous = anonymous.map(|mount| mount.target.as_str());
-    of_image.chain(anonymous).collect()
+pub fn paths_apart<'a>(task: &'a Task, node: &Node) -> Vec<&'a str> {
+    let apart = inner(task).filter(|volume| !keeps(node) || volume.keeping == Keeping::Apart);
+    apart
+        .filter(|_| serves(task))
+        .map(|volume| volume.path)
+        .collect()
 }
 
 pub(super) fn keeps(node: &Node) -> bool {

@@ -153,8 +153,8 @@ fn a_node_of_the_last_release_keeps_its_task_and_gets_no_volume() {
     assert_eq!(
         change(&world, force).unwrap_err(),
         "task db.1 stores the data of its image's VOLUME /data/db in an anonymous volume on n1, not in volume data, \
-         and this change would lose it: upgrade swarmlet on n1 first, which replaces no task and keeps that data; \
-         to discard the data instead, pass --allow-data-loss"
+         and this change may lose it: upgrade swarmlet on n1 first, which replaces no task and keeps that data; \
+         to accept that instead, pass --allow-data-loss"
     );
     let scaled = |replicas| {
         change(&world, |spec| {
@@ -197,15 +197,14 @@ fn each_advice_ends_the_refusal() {
 }
 
 #[test]
-fn a_drain_names_the_paths_without_a_named_volume() {
+fn a_drain_names_the_paths_that_are_kept_apart() {
     for (mounts, expected) in [
-        (vec![], &["/data/db"][..]),
+        (vec![], &[][..]),
         (vec![volume("data")], &[]),
         (vec![at("/data/db", volume("data"))], &[]),
         (vec![nfs()], &["/data/db"]),
-        (vec![volume("data"), at("/cache", volume(""))], &["/cache"]),
     ] {
         let task = world(&mounts).members().remove(0);
-        assert_eq!(unnamed_paths(&task, &node(1)), expected, "{mounts:?}");
+        assert_eq!(paths_apart(&task, &node(1)), expected, "{mounts:?}");
     }
 }

@@ -12,6 +12,7 @@ pub(crate) mod inner_volumes;
 pub mod losses;
 pub mod operations;
 pub mod restore;
+pub mod slot_data;
 pub mod stacks;
 pub(crate) mod teardown;
 pub mod untied_writers;

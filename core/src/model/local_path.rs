@@ -40,7 +40,7 @@ pub enum LocalKind {
     Directory,
     /// A file that the container only reads.
     ReadOnly,
-    /// A file whose changes last as long as the container.
+    /// A file whose changes are [slot data](crate::slot_data).
     Writable,
     /// A file in a volume.
     Kept,

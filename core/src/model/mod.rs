@@ -71,6 +71,7 @@ pub mod settings;
 mod shared;
 mod sidecar;
 mod signal;
+mod slot_data;
 mod stack;
 mod stored_image;
 mod task;
@@ -179,6 +180,7 @@ pub use settings::{
 pub use settings::{Concurrency, MissedFires, PrimaryCheck, Triggers};
 pub use shared::Shared;
 pub use signal::signal_number;
+pub use slot_data::{LeftCopy, Succession, slot_volume_name};
 pub use stack::{
     BackupLease, CreatedVolume, Expiry, ExpiryChange, StackAction, StackInstance, StackPhase,
     StackStep,

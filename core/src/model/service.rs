@@ -34,7 +34,7 @@ pub struct Service {
     /// Its identifier.
     #[serde(rename = "ID")]
     pub id: ServiceId,
-    /// Index of the last change, other than a record of failed requests, of restarts, of roles or of the counts of a release.
+    /// Index of the last change, other than a record of failed requests, of restarts, of roles, of slot data or of the counts of a release.
     pub version: Version,
     /// When it was created.
     pub created_at: Timestamp,
@@ -75,6 +75,9 @@ pub struct Service {
     /// Whether it was created with start-first as its default: see [`update_order`](Self::update_order).
     #[serde(skip)]
     pub prefers_start_first: bool,
+    /// Whether its tasks have [slot data](crate::slot_data). Updates then stop first by default.
+    #[serde(skip)]
+    pub has_slot_data: bool,
     /// What the answers of its tasks have shown.
     #[serde(skip_serializing_if = "FailedRequests::is_empty")]
     pub failed_requests: FailedRequests,

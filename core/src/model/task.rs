@@ -91,6 +91,9 @@ pub struct Task {
     /// [`reprieve`](crate::reprieve).
     #[serde(skip)]
     pub dependencies: Option<DependencyState>,
+    /// What its node must know about the [slot data](crate::slot_data) of its predecessor. It is set only in assignments.
+    #[serde(skip)]
+    pub succession: Option<super::Succession>,
     /// Whether an equal task on another node will replace it. It continues until the replacement runs.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub moving: bool,

@@ -46,8 +46,20 @@ impl Service {
         spec
     }
 
+    /// Whether the user's settings let a new task start while the old one runs, even if it has slot data.
+    pub(crate) fn states_overlap(&self) -> bool {
+        let with_data = Self {
+            has_slot_data: true,
+            ..self.clone()
+        };
+        with_data.update_order() == UpdateOrder::StartFirst
+            || self.release().is_some()
+            || self.update_config().bounds(self.spec.mode, 1).is_some()
+    }
+
     fn starts_first(&self) -> bool {
         self.prefers_start_first
+            && !self.has_slot_data
             && self.spec.update.order.is_none()
             && self.spec.suits_start_first()
     }
@@ -60,6 +72,7 @@ impl Service {
             .into_iter()
             .chain([&self.spec]);
         specs.any(|spec| spec.release.percent().is_some())
+            && !self.has_slot_data
             && self.spec.exclusive_data().is_none()
             && !self.spec.has_primary()
     }

@@ -21,6 +21,8 @@ pub struct ReportedVolume {
     pub is_shared: bool,
     /// What the cluster last told the node about this name; `None` if it has told nothing.
     pub stamp: Option<VolumeStamp>,
+    /// Present if it has the [slot data](crate::slot_data) of a task that has ended.
+    pub left: Option<super::LeftCopy>,
 }
 
 /// Names the copy that tasks use. Nodes store it next to each copy, where it outlives the state of the cluster.
@@ -154,6 +156,12 @@ impl VolumeList {
             volume
                 .stamp
                 .take_if(|it| length(it) > ReportedVolume::MAX_TEXT_BYTES);
+            if let Some(left) = &mut volume.left {
+                left.stack = cut(
+                    std::mem::take(&mut left.stack),
+                    ReportedVolume::MAX_TEXT_BYTES,
+                );
+            }
         }
         self.is_partial |= self.volumes.len() < before;
         self.refused.truncate(NodeVolumes::MAX);

@@ -63,12 +63,14 @@ pub(crate) fn as_applied(
                 .map(|current| current.id.clone());
         }
     }
+    rules::slot_mounts::keep(state, &service.spec, &mut spec);
     keep(&mut spec, &service.spec.task, &service.spec.ports);
     spec
 }
 
 /// Sets the defaults of a specification that a client asks for. `service` is the service that it changes.
 pub fn choose(state: &State, service: Option<&Service>, spec: &mut ServiceSpec) {
+    crate::slot_data::add_known_mounts(state, service, spec);
     if let Some(service) = service {
         let tasks = state.tasks_of(&service.id);
         let mut serving = tasks.filter(|task| task.is_member() && task.is_healthy());

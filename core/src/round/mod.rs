@@ -7,7 +7,7 @@
 //! |---|---|
 //! | those that read only the state and the time | after a change of the state, or at a [deadline](next_deadline) |
 //! | those that read what the leader has [`Heard`], and the verdicts of deployments | in every round: silence causes no event |
-//! | chores: scaling tasks and hosts, and removing unused images, certificates, ended self-tests and expired stacks | once a second |
+//! | chores: scaling tasks and hosts, naming the volumes of databases, and removing unused images, certificates, ended self-tests, expired stacks and copies | once a second |
 //!
 //! # Deciders outside the round
 //!
@@ -42,7 +42,7 @@ use crate::state::State;
 use crate::{
     certificates, deployment, diagnosis, drain, files, handover, hosts, images, leader, liveness,
     networks, notices, operations, orchestrator, primary, rebalance, rejoin, release, scheduler,
-    selftest, stacks, triggers, wal,
+    selftest, slot_data, stacks, triggers, wal,
 };
 
 pub use deadline::next_deadline;
@@ -164,6 +164,7 @@ impl Rounds {
             add(&mut all, selftest::clean_up(state, now));
             add(&mut all, self.countdown.decide(state, leader_for, now));
             add(&mut all, stacks::clean_up(state, now));
+            add(&mut all, slot_data::advance(state, now));
             add(&mut all, hosts::mark(state));
             if !all
                 .iter()

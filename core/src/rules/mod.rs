@@ -29,6 +29,7 @@ pub(crate) mod private_ports;
 pub(crate) mod release;
 mod run;
 pub(crate) mod slot;
+pub(crate) mod slot_mounts;
 pub(crate) mod sole_writer;
 pub(crate) mod stamps;
 #[cfg(test)]
@@ -86,6 +87,9 @@ pub(crate) const STACK_INSTANCES: u32 = 6;
 
 /// The schema in which a service counts the restarts of its tasks.
 pub(crate) const COUNTED_RESTARTS: u32 = 6;
+
+/// The schema in which nodes report what containers have changed, and what tasks have left behind.
+pub(crate) const SLOT_DATA: u32 = 7;
 
 /// Whether every manager applies the rules that came with this schema.
 pub(crate) fn is_in_force(state: &State, schema: u32) -> bool {

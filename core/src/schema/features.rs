@@ -1,8 +1,8 @@
 //! The list of features that wait for an upgrade.
 
 use super::{
-    Asked, DEPLOYMENTS, FACTS, Feature, LIVE_BACKUPS, LOCAL_PATHS, ORIGINS, PORT_HISTORY, PREVIEWS,
-    PROPERTIES, RECOVERY, RESTORES, SIDECAR_VOLUMES, VOLUME_FILES,
+    Asked, CHANGED_FILES, DEPLOYMENTS, FACTS, Feature, LIVE_BACKUPS, LOCAL_PATHS, ORIGINS,
+    PORT_HISTORY, PREVIEWS, PROPERTIES, RECOVERY, RESTORES, SIDECAR_VOLUMES, VOLUME_FILES,
 };
 use crate::command::Command;
 use crate::model::{DiskUser, Forward, LbPolicy, ProblemKind};
@@ -191,6 +191,18 @@ pub const FEATURES: &[Feature] = &[
     FACTS,
     SIDECAR_VOLUMES,
     VOLUME_FILES,
+    CHANGED_FILES,
+    // It is never refused: `volumes::report` leaves the marks out, and only reports of changed files lead to the command.
+    Feature {
+        name: "the slot data of tasks",
+        schema: crate::rules::SLOT_DATA,
+        is_used: |asked| match asked {
+            Asked::Command(Command::ReportVolumes(report)) => {
+                report.present.iter().any(|copy| copy.left.is_some())
+            }
+            _ => matches!(asked, Asked::Command(Command::NameVolume { .. })),
+        },
+    },
     PORT_HISTORY,
     Feature {
         name: "a backup, restore or move of a volume",

@@ -155,6 +155,23 @@ const VOLUME_FILES: Feature = Feature {
     },
 };
 
+/// Left out under an earlier schema, like [`FACTS`].
+const CHANGED_FILES: Feature = Feature {
+    name: "reports of changed files",
+    schema: crate::rules::SLOT_DATA,
+    is_used: |asked| match asked {
+        Asked::Command(Command::ReportTask { status, .. }) => status.container.iter().any(|main| {
+            let of_sidecars = main
+                .sidecars
+                .iter()
+                .flat_map(|sidecar| &sidecar.volume_files);
+            let mut all = main.volume_files.iter().chain(of_sidecars);
+            all.any(|files| !files.changed.is_empty())
+        }),
+        _ => false,
+    },
+};
+
 /// It is left out in the same way.
 const SIDECAR_VOLUMES: Feature = Feature {
     name: "reports of the volumes of sidecars",
@@ -208,6 +225,12 @@ pub fn without_early_facts(state: &State, status: &TaskStatus) -> TaskStatus {
         main.sidecars
             .iter_mut()
             .for_each(|sidecar| sidecar.volume_files = None);
+    }
+    if let Some(main) = &mut status.container
+        && !crate::rules::is_in_force(state, CHANGED_FILES.schema)
+    {
+        main.volume_files_mut()
+            .for_each(|files| files.changed.clear());
     }
     if let Some(container) = &mut status.container
         && !crate::rules::is_in_force(state, crate::rules::SERVICE_HISTORY)

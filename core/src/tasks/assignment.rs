@@ -46,6 +46,9 @@ pub fn for_node<'a>(
         if let Some(known) = dependencies(state, task) {
             sent.to_mut().dependencies = Some(known);
         }
+        if let Some(succession) = crate::slot_data::succession(state, task) {
+            sent.to_mut().succession = Some(succession);
+        }
         if task.spec.is_loader() && service.is_some_and(|job| one_off::is_load_over(state, job)) {
             for container in &mut sent.to_mut().spec.containers {
                 container.settings.stop_grace_period = Some(Duration::ZERO);

@@ -135,6 +135,7 @@ fn no_credentials_are_shown() {
         gate: None,
         former_ports: None,
         prefers_start_first: false,
+        has_slot_data: false,
         is_retained: false,
         restored_volumes: Vec::new(),
         stack_rollback_version: None,

@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use swarmlet_core::model::{
     ContainerSpec, Delivered, DependencyState, Draining, FileId, NodeId, PrimaryCheck,
-    RestartHistory, Service, ServiceId, Task, TaskId, TaskState, Version,
+    RestartHistory, Service, ServiceId, Succession, Task, TaskId, TaskState, Version,
 };
 use swarmlet_core::state::State;
-use swarmlet_core::{assignment, local_start, reprieve};
+use swarmlet_core::{assignment, local_start, reprieve, slot_data};
 use swarmlet_proto::convert::pack_tasks;
 use swarmlet_proto::v1;
 
@@ -34,6 +34,9 @@ struct Key {
     may_start_alone: Option<bool>,
     primary_check: Option<PrimaryCheck>,
     dependencies: Option<DependencyState>,
+    succession: Option<Succession>,
+    /// The leader adds their mounts to tasks that run.
+    slot_volumes: usize,
 }
 
 /// What assignments take from the service of a task.
@@ -62,6 +65,8 @@ impl Key {
             may_start_alone: local_start::may_start_alone(state, task),
             primary_check: assignment::primary_check(state, task).cloned(),
             dependencies: assignment::dependencies(state, task),
+            succession: slot_data::succession(state, task),
+            slot_volumes: task.slot_volumes().count(),
         }
     }
 }

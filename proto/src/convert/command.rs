@@ -295,6 +295,11 @@ impl From<&Command> for v1::Command {
                 id: id.to_string(),
                 expected: expected.0,
             }),
+            Command::NameVolume { id, owner, path } => Kind::NameVolume(v1::NameVolume {
+                id: id.to_string(),
+                owner: owner.clone(),
+                path: path.clone(),
+            }),
             Command::EndWait { id, expected } => Kind::EndWait(v1::EndWait {
                 id: id.to_string(),
                 expected: expected.0,
@@ -525,6 +530,11 @@ impl TryFrom<Kind> for Command {
             Kind::HandOver(m) => Self::HandOver {
                 id: service(&m.id)?,
                 expected: Version(m.expected),
+            },
+            Kind::NameVolume(m) => Self::NameVolume {
+                id: service(&m.id)?,
+                owner: m.owner,
+                path: m.path,
             },
             Kind::EndWait(m) => Self::EndWait {
                 id: service(&m.id)?,

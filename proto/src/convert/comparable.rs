@@ -182,6 +182,12 @@ const LATER: &[(u32, &Path)] = &[
     // volume_files of tasks.status.container and of its sidecars
     (5, &[5, 12, 5, 580]),
     (5, &[5, 12, 5, 300, 580]),
+    // `changed` in the same places
+    (7, &[5, 12, 5, 580, 1100]),
+    (7, &[5, 12, 5, 300, 580, 1100]),
+    // services.has_slot_data and node_volumes.volumes.left
+    (7, &[4, 1100]),
+    (7, &[100, 3, 1100]),
     // deployments and staged
     (2, &[900]),
     (2, &[901]),

@@ -2,8 +2,8 @@
 
 use swarmlet_core::model::{
     ContainerStatus, DependencyState, Draining, NodeId, Probed, RestartHistory, ServiceId, Shared,
-    SidecarStatus, Task, TaskId, TaskPort, TaskSpec, TaskState, TaskStatus, Timestamp, Version,
-    VolumeFiles,
+    SidecarStatus, Succession, Task, TaskId, TaskPort, TaskSpec, TaskState, TaskStatus, Timestamp,
+    Version, VolumeFiles,
 };
 
 use super::field::{
@@ -15,6 +15,10 @@ use crate::v1;
 mirrored!(DependencyState {
     MayFailOver,
     Unavailable
+});
+mirrored!(Succession {
+    AwaitsData,
+    StartsFresh
 });
 mirrored!(TaskState {
     New,
@@ -71,6 +75,7 @@ pub fn without_spec(task: &Task) -> v1::Task {
         may_start_alone: task.may_start_alone,
         primary_check: task.primary_check.as_deref().map(Into::into),
         dependencies: task.dependencies.encode(),
+        succession: task.succession.encode(),
         home_node_id: task.home.as_ref().map(ToString::to_string),
         networks: task.networks.encode(),
     }
@@ -113,6 +118,7 @@ pub fn with_spec(message: v1::Task, spec: Shared<TaskSpec>) -> Result<Task, Malf
         may_start_alone: message.may_start_alone,
         primary_check: optional("primary_check", message.primary_check)?.map(Box::new),
         dependencies: Field::decode("dependencies", message.dependencies)?,
+        succession: Field::decode("succession", message.succession)?,
         networks: Field::decode("networks", message.networks)?,
     })
 }
@@ -136,7 +142,8 @@ record!(ContainerStatus {
 });
 record!(VolumeFiles {
     above_empty_mount,
-    found_in_mount
+    found_in_mount,
+    changed
 });
 record!(SidecarStatus {
     name,

@@ -1,8 +1,8 @@
 //! Converts volumes.
 
 use swarmlet_core::model::{
-    BackupNote, IncompleteData, LastBackup, NodeVolumes, ReportedVolume, Volume, VolumeCopy,
-    VolumeList, VolumeRemoval, VolumeReport, VolumeStamp,
+    BackupNote, IncompleteData, LastBackup, LeftCopy, NodeVolumes, ReportedVolume, Volume,
+    VolumeCopy, VolumeList, VolumeRemoval, VolumeReport, VolumeStamp,
 };
 
 use super::field::{nested, record};
@@ -21,10 +21,12 @@ record!(ReportedVolume {
     identity,
     driver,
     is_shared,
-    stamp
+    stamp,
+    left
 });
+record!(LeftCopy { stack; at = at_ms });
 record!(VolumeStamp { identity, hostname; since = since_ms, data = data_ms });
-nested!(VolumeStamp);
+nested!(LeftCopy, VolumeStamp);
 record!(VolumeRemoval {
     name,
     identity,

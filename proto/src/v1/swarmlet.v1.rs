@@ -3003,6 +3003,8 @@ pub struct Service {
     pub former_ports: ::core::option::Option<FormerPorts>,
     #[prost(bool, tag = "442")]
     pub prefers_start_first: bool,
+    #[prost(bool, tag = "1100")]
+    pub has_slot_data: bool,
     #[prost(message, optional, tag = "520")]
     pub failed_requests: ::core::option::Option<FailedRequests>,
     #[prost(bool, tag = "590")]
@@ -3565,6 +3567,9 @@ pub struct Task {
     /// Only in assignments.
     #[prost(enumeration = "DependencyState", optional, tag = "700")]
     pub dependencies: ::core::option::Option<i32>,
+    /// Only in assignments.
+    #[prost(enumeration = "Succession", optional, tag = "1100")]
+    pub succession: ::core::option::Option<i32>,
     #[prost(message, repeated, tag = "400")]
     pub networks: ::prost::alloc::vec::Vec<TaskNetwork>,
 }
@@ -3631,6 +3636,9 @@ pub struct VolumeFiles {
     /// The mount above already had files there when the container was created.
     #[prost(string, repeated, tag = "2")]
     pub found_in_mount: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The container, or a predecessor whose data it has, has changed files there.
+    #[prost(string, repeated, tag = "1100")]
+    pub changed: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SidecarStatus {
@@ -4942,6 +4950,35 @@ impl MountKind {
             "MOUNT_KIND_BIND" => Some(Self::Bind),
             "MOUNT_KIND_VOLUME" => Some(Self::Volume),
             "MOUNT_KIND_TMPFS" => Some(Self::Tmpfs),
+            _ => None,
+        }
+    }
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum Succession {
+    Unspecified = 0,
+    AwaitsData = 1,
+    StartsFresh = 2,
+}
+impl Succession {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "SUCCESSION_UNSPECIFIED",
+            Self::AwaitsData => "SUCCESSION_AWAITS_DATA",
+            Self::StartsFresh => "SUCCESSION_STARTS_FRESH",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "SUCCESSION_UNSPECIFIED" => Some(Self::Unspecified),
+            "SUCCESSION_AWAITS_DATA" => Some(Self::AwaitsData),
+            "SUCCESSION_STARTS_FRESH" => Some(Self::StartsFresh),
             _ => None,
         }
     }
@@ -8789,6 +8826,15 @@ pub struct ReportedVolume {
     pub is_shared: bool,
     #[prost(message, optional, tag = "490")]
     pub stamp: ::core::option::Option<VolumeStamp>,
+    #[prost(message, optional, tag = "1100")]
+    pub left: ::core::option::Option<LeftCopy>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LeftCopy {
+    #[prost(uint64, tag = "1")]
+    pub at_ms: u64,
+    #[prost(string, tag = "2")]
+    pub stack: ::prost::alloc::string::String,
 }
 /// Also the content of the file next to a volume's directory.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -13182,7 +13228,7 @@ pub struct Proposal {
 pub struct Command {
     #[prost(
         oneof = "command::Kind",
-        tags = "1, 2, 3, 160, 4, 620, 120, 230, 150, 460, 485, 151, 152, 459, 10, 11, 12, 13, 14, 15, 16, 40, 800, 801, 802, 400, 401, 450, 451, 452, 453, 500, 140, 141, 100, 101, 102, 700, 701, 20, 21, 22, 23, 590, 24, 25, 26, 600, 440, 441, 340, 380, 520, 803, 900, 901, 902, 903, 904, 970, 30, 31, 32, 33, 34, 35, 36, 60, 61, 62, 63"
+        tags = "1, 2, 3, 160, 4, 620, 120, 230, 150, 460, 485, 151, 152, 459, 10, 11, 12, 13, 14, 15, 16, 40, 800, 801, 802, 400, 401, 450, 451, 452, 453, 500, 140, 141, 100, 101, 102, 700, 701, 20, 21, 22, 23, 590, 24, 25, 26, 600, 440, 441, 1100, 340, 380, 520, 803, 900, 901, 902, 903, 904, 970, 30, 31, 32, 33, 34, 35, 36, 60, 61, 62, 63"
     )]
     pub kind: ::core::option::Option<command::Kind>,
 }
@@ -13291,6 +13337,8 @@ pub mod command {
         OpenGate(super::OpenGate),
         #[prost(message, tag = "441")]
         HandOver(super::HandOver),
+        #[prost(message, tag = "1100")]
+        NameVolume(super::NameVolume),
         #[prost(message, tag = "340")]
         StepJob(super::JobStep),
         #[prost(message, tag = "380")]
@@ -13741,6 +13789,15 @@ pub struct HandOver {
     pub id: ::prost::alloc::string::String,
     #[prost(uint64, tag = "2")]
     pub expected: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct NameVolume {
+    #[prost(string, tag = "1")]
+    pub id: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub owner: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub path: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct StartRebalance {

@@ -50,7 +50,7 @@ pub(super) static MESSAGES: &[&[(u32, Rule)]] = &[
     &[(1, Shown)], // Tcp
     &[(1, Shown), (2, Shown), (3, Shown), (4, Shown), (5, Shown)], // CheckTiming
     &[(1, Shown), (2, Message(46))], // ListServicesResponse
-    &[(1, Shown), (2, Shown), (3, Shown), (4, Shown), (5, Message(0)), (6, Shown), (7, Shown), (8, Message(0)), (9, Message(60)), (25, Message(58)), (340, Message(65)), (400, Message(47)), (401, Shown), (440, Message(49)), (441, Message(51)), (442, Shown), (520, Message(52)), (590, Shown), (591, Message(48)), (592, Shown), (600, Message(7)), (800, Message(59))], // Service
+    &[(1, Shown), (2, Shown), (3, Shown), (4, Shown), (5, Message(0)), (6, Shown), (7, Shown), (8, Message(0)), (9, Message(60)), (25, Message(58)), (340, Message(65)), (400, Message(47)), (401, Shown), (440, Message(49)), (441, Message(51)), (442, Shown), (520, Message(52)), (590, Shown), (591, Message(48)), (592, Shown), (600, Message(7)), (800, Message(59)), (1100, Shown)], // Service
     &[(1, Shown), (2, Shown)], // ServiceAddress
     &[(1, Shown), (2, Shown), (3, Shown)], // RestoredVolume
     &[(1, Shown), (2, Message(50)), (3, Shown), (4, Shown)], // Gate
@@ -72,7 +72,7 @@ pub(super) static MESSAGES: &[&[(u32, Rule)]] = &[
     &[(1, Shown), (2, Shown), (3, Shown), (4, Message(66))], // JobRuns
     &[(1, Shown), (2, Shown), (3, Shown), (4, Shown), (5, Shown), (6, Shown), (7, Prose), (8, Shown)], // JobRun
     &[(1, Shown), (2, Message(68)), (3, Message(19))], // ListTasksResponse
-    &[(1, Shown), (2, Shown), (3, Shown), (4, Shown), (5, Shown), (6, Shown), (7, Message(19)), (8, Message(16)), (9, Shown), (10, Shown), (11, Shown), (12, Message(69)), (13, Message(76)), (14, Message(75)), (15, Shown), (20, Shown), (31, Shown), (100, Values(&Shown)), (120, Shown), (400, Message(74)), (490, Shown), (600, Message(6)), (630, Shown), (670, Shown), (700, Shown)], // Task
+    &[(1, Shown), (2, Shown), (3, Shown), (4, Shown), (5, Shown), (6, Shown), (7, Message(19)), (8, Message(16)), (9, Shown), (10, Shown), (11, Shown), (12, Message(69)), (13, Message(76)), (14, Message(75)), (15, Shown), (20, Shown), (31, Shown), (100, Values(&Shown)), (120, Shown), (400, Message(74)), (490, Shown), (600, Message(6)), (630, Shown), (670, Shown), (700, Shown), (1100, Shown)], // Task
     &[(1, Shown), (2, Shown), (3, Prose), (4, Prose), (5, Message(70)), (6, Message(73))], // TaskStatus
     &[(1, Shown), (2, Shown), (3, Shown), (4, Shown), (5, Shown), (6, Message(72)), (7, Shown), (300, Message(71)), (400, Shown), (401, Shown), (590, Shown), (600, Shown)], // ContainerStatus
     &[(1, Shown), (2, Shown), (3, Shown), (4, Shown), (5, Shown)], // SidecarStatus

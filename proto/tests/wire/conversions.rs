@@ -69,6 +69,7 @@ const fn variants() -> usize {
             | Command::NotePrimary(_)
             | Command::OpenGate { .. }
             | Command::HandOver { .. }
+            | Command::NameVolume { .. }
             | Command::StepJob(_)
             | Command::StepRelease(_)
             | Command::NoteFailedRequests { .. }
@@ -95,7 +96,7 @@ const fn variants() -> usize {
             | Command::KeepTask { .. } => {}
         }
     }
-    71
+    72
 }
 
 #[test]

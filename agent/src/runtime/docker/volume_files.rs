@@ -84,6 +84,7 @@ impl VolumeSearches {
                 .flat_map(|paths| paths.lines())
                 .map(str::to_owned)
                 .collect(),
+            changed: Vec::new(),
         };
         (files != VolumeFiles::default()).then_some(files)
     }

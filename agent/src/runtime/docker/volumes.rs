@@ -274,6 +274,7 @@ fn describe(volume: Volume) -> HostVolume {
             driver: driver.fingerprint(),
             is_shared: driver.is_shared(),
             stamp: data.as_deref().and_then(read_stamp),
+            left: None,
         },
         // `_data` itself is missing for a moment while a restore replaces it.
         directory: data.filter(|data| data.parent().is_some_and(Path::is_dir)),

@@ -143,7 +143,7 @@ pub fn admit_with_files(
     saving::check_copies_stay(&service.spec, spec)?;
     lost_by(state, service, spec, new_files).first().map_or(Ok(()), |data| {
         Err(InvalidSpec(format!(
-            "{}, and this change would lose it: {}; to discard the data instead, pass --allow-data-loss",
+            "{}, and this change may lose it: {}; to accept that instead, pass --allow-data-loss",
             data.describe(),
             data.update_advice(state)
         )))
@@ -158,7 +158,7 @@ pub(crate) fn discarded(
     new_files: &[String],
 ) -> Vec<String> {
     let lost = lost_by(state, service, spec, new_files).into_iter();
-    lost.map(|data| format!("{}, and this change discards it", data.describe()))
+    lost.map(|data| format!("{}, and this change may lose it", data.describe()))
         .collect()
 }
 

@@ -35,7 +35,9 @@ pub(crate) mod stacks;
 #[cfg(test)]
 mod tests;
 
-use super::{anonymous_data, data_warnings, inner_volumes, operations, untied_writers, volumes};
+use super::{
+    anonymous_data, data_warnings, inner_volumes, operations, slot_data, untied_writers, volumes,
+};
 use crate::backup_sets::BackupSet;
 use crate::model::{NodeId, Operation, Service, ServiceSpec, Timestamp, printable};
 use crate::state::State;
@@ -235,6 +237,14 @@ fn put_service(
             let refusal = anonymous_data::admit_with_files(state, service, spec, new_files).err();
             RefusalKind::AnonymousData.refuse(refusal.map(|error| error.to_string()))?;
         }
+        if let Some((loss, advice)) = slot_data::dropped_database(service, spec) {
+            RefusalKind::AnonymousData.refuse((!allows_data_loss).then(|| {
+                format!("{loss}: to keep the data, {advice}; to start without it, pass --allow-data-loss")
+            }))?;
+            losses.push(LossKind::Data.unnamed(loss));
+        }
+        let ignored = slot_data::ignored_uploads(state, service, spec, new_files);
+        losses.extend(ignored.into_iter().map(|text| LossKind::Note.unnamed(text)));
         let discarded = anonymous_data::discarded(state, service, spec, new_files);
         losses.extend(
             discarded
@@ -259,7 +269,7 @@ fn remove_services(state: &State, names: &[String]) -> Vec<Loss> {
     for service in state.services().filter(is_named) {
         let tasks = state.tasks_of(&service.id);
         let paths = tasks.filter_map(|task| {
-            Some(inner_volumes::unnamed_paths(
+            Some(inner_volumes::paths_apart(
                 task,
                 state.node(task.node.as_ref()?)?,
             ))

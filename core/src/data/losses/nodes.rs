@@ -163,7 +163,7 @@ fn left_behind(volume: &Volume, node: &Node, action: NodeAction) -> Loss {
 #[must_use]
 pub fn unnamed_data(task: &Task, node: &Node) -> Vec<Loss> {
     let (name, host) = (task.name(), &node.description.hostname);
-    let lost = inner_volumes::unnamed_paths(task, node).into_iter().map(|path| {
+    let lost = unnamed_paths(task, node).into_iter().map(|path| {
         let path = printable(path);
         format!(
             "task {name} keeps {path} outside a named volume, so a task on another node starts without that data: mount a \
@@ -184,10 +184,19 @@ pub fn unnamed_data(task: &Task, node: &Node) -> Vec<Loss> {
         .collect()
 }
 
+/// The task of a global service has no successor on another node.
+fn unnamed_paths<'a>(task: &'a Task, node: &Node) -> Vec<&'a str> {
+    let moves = task.is_member() && task.is_live() && task.home.is_none();
+    let changed = task.slot_data().filter(|_| moves).map(|(_, path)| path);
+    changed
+        .chain(inner_volumes::paths_apart(task, node))
+        .collect()
+}
+
 fn drain_question(state: &State, node: &Node) -> Option<Loss> {
     let has_data = |task: &&Task| {
         if task.volumes().is_empty() {
-            return !inner_volumes::unnamed_paths(task, node).is_empty();
+            return !unnamed_paths(task, node).is_empty();
         }
         !state
             .service(&task.service)

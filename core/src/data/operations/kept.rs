@@ -74,6 +74,7 @@ mod tests {
                 driver: 0,
                 is_shared: false,
                 stamp,
+                left: None,
             };
             let labels = BTreeMap::from_iter(label.map(|of| (LABEL.to_owned(), of.to_owned())));
             assert_eq!(

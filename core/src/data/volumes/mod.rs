@@ -139,6 +139,8 @@ pub fn report(state: &State, node: &NodeId, list: &VolumeList) -> Option<Command
     let has_data = crate::rules::is_in_force(state, crate::rules::AGREEING_STAMPS);
     let copies = list.volumes.iter().cloned().map(|mut copy| {
         copy.stamp.take_if(|_| !has_stamps);
+        copy.left
+            .take_if(|_| !crate::rules::is_in_force(state, crate::rules::SLOT_DATA));
         if let Some(stamp) = copy.stamp.as_mut().filter(|_| !has_data) {
             stamp.data = None;
         }

@@ -216,7 +216,7 @@ fn is_free(state: &State, group: &HostGroup, node: &Node) -> Result<(), String> 
     let has_volume = state.volumes().any(|it| it.node == node.id)
         || state
             .node_volumes(&node.id)
-            .is_some_and(|it| it.is_partial || !it.volumes.is_empty())
+            .is_some_and(|it| it.is_partial || it.volumes.iter().any(|copy| copy.left.is_none()))
         || tasks().any(|it| it.is_live() && mounts_volume(it));
     // A service may have stopped before its node could be marked.
     let is_marked = |path: &String| {
@@ -301,13 +301,9 @@ fn runs_job(state: &State, node: &Node) -> bool {
         .any(|it| it.is_live() && is_work(state, it))
 }
 
-/// Also those without a name.
 fn mounts_volume(task: &Task) -> bool {
     let mut mounts = task.spec.containers.iter().flat_map(|it| &it.mounts);
-    mounts.any(|it| it.kind == MountKind::Volume)
-        || task.status.container.iter().any(|it| {
-            !it.image_volumes.is_empty() || it.sidecars.iter().any(|it| it.has_image_volumes)
-        })
+    mounts.any(|it| it.kind == MountKind::Volume && !it.source.is_empty())
 }
 
 fn is_irreplaceable(state: &State, task: &Task) -> bool {

@@ -277,7 +277,7 @@ fn a_host_that_is_needed_stays_with_a_reason() {
                 3,
                 0,
                 mounting(Mount {
-                    source: String::new(),
+                    source: "data-{{.Node.ID}}".to_owned(),
                     ..volume("data")
                 }),
             )

@@ -9,7 +9,9 @@ pub(super) fn find(state: &State, service: &Service) -> impl Iterator<Item = Fin
     let risks = anonymous_data::at_risk(state, service).into_iter();
     risks.map(|(text, remedy)| {
         let text =
-            format!("{text}; updates of the service are rejected, and a crash or a removal may lose that data");
-        FindingLevel::Warning.of("volumes", text, &remedy).named("anonymous-volume")
+            format!("{text}; updates of the service are rejected, and no backup has that data");
+        FindingLevel::Warning
+            .of("volumes", text, &remedy)
+            .named("anonymous-volume")
     })
 }

@@ -23,8 +23,6 @@ pub(super) struct Count {
     pub(super) stays: usize,
     /// Recent failures of tasks with the same specification.
     pub(super) failures: usize,
-    /// Whether the data of the task that is to be placed may be on another node.
-    pub(super) away: bool,
 }
 
 impl Count {

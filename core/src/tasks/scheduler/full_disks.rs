@@ -19,6 +19,8 @@ type Ranked = (Rank, usize);
 /// The nodes for a group of tasks: the usual ones, and those of last resort.
 #[derive(Debug, Default)]
 pub(super) struct Trees<'a> {
+    /// The node with their data, which comes before the placement preferences.
+    with_data: Tree<'a>,
     usual: Tree<'a>,
     last_resort: Tree<'a>,
     /// Suitable nodes on which the service keeps failing, with their paths.
@@ -42,6 +44,8 @@ impl<'a> Trees<'a> {
         } else if count.failures >= FAULTY {
             self.faulty
                 .extend(ranked.take().map(|ranked| (path.to_vec(), ranked)));
+        } else if data == Some(&node.id) {
+            self.with_data.add(&[], 0, ranked.take());
         }
         self.usual.add(path, count.stays, ranked);
     }
@@ -67,7 +71,10 @@ impl<'a> Trees<'a> {
         task: &Task,
         place: &mut dyn FnMut(usize) -> Option<Rank>,
     ) -> Option<usize> {
-        let found = self.usual.next(place);
+        let found = self
+            .with_data
+            .next(place)
+            .or_else(|| self.usual.next(place));
         if found.is_some() || self.skipped(state, task) > 0 {
             return found;
         }

@@ -66,6 +66,7 @@ use crate::model::{
 };
 use crate::rules::constraint;
 use crate::rules::{placement, volume};
+use crate::slot_data::DataNodes;
 use crate::state::{Load, State, host_ports};
 use crate::volumes::{may_get, old_copies};
 
@@ -77,6 +78,8 @@ struct Given<'a> {
     addresses: Addresses<'a>,
     homes: Homes<'a>,
     kept: KeptPlaces<'a>,
+    /// The node with the slot data of the group that is being placed.
+    preferred: Option<&'a NodeId>,
 }
 
 /// A node that can run a task, with the load of its current tasks.
@@ -103,7 +106,11 @@ pub(crate) fn schedule_after(
     now: Timestamp,
     seed: u64,
 ) -> Vec<Decision> {
-    let groups = waiting(state, now);
+    if state.unplaced_tasks().next().is_none() {
+        return Vec::new();
+    }
+    let data_nodes = DataNodes::new(state);
+    let groups = waiting(state, now, &data_nodes);
     if groups.is_empty() {
         return Vec::new();
     }
@@ -114,6 +121,7 @@ pub(crate) fn schedule_after(
     let mut decisions = Vec::new();
     for group in groups {
         given.kept.keep_before(state, group[0], &mut given.loads);
+        given.preferred = data_nodes.of(group[0]);
         let first_decision = decisions.len();
         let tasks = writers::admit(state, group.clone(), &mut decisions);
         let mut left = tasks.as_slice();
@@ -201,11 +209,17 @@ pub(crate) fn reserved(state: &State, node: &NodeId) -> Resources {
 }
 
 /// The properties that tasks must share to be placed as a group: service, specification, the node that they belong to,
-/// if any, and the names of their volumes.
-type GroupKey<'a> = (&'a ServiceId, Version, Option<&'a NodeId>, Vec<String>);
+/// if any, the names of their volumes, and the nodes that their slot data makes them prefer and wait for.
+type GroupKey<'a> = (
+    &'a ServiceId,
+    Version,
+    Option<&'a NodeId>,
+    Vec<String>,
+    [Option<&'a NodeId>; 2],
+);
 
 /// Groups of tasks that can be placed now, in the order of their [turns](precedence::turn).
-fn waiting(state: &State, now: Timestamp) -> Vec<Vec<&Task>> {
+fn waiting<'a>(state: &'a State, now: Timestamp, data_nodes: &DataNodes<'a>) -> Vec<Vec<&'a Task>> {
     let mut groups: BTreeMap<GroupKey<'_>, Vec<&Task>> = BTreeMap::new();
     for task in state.unplaced_tasks() {
         let waits = task.is_live() && task.is_member() && task.restart.not_before <= now;
@@ -217,6 +231,10 @@ fn waiting(state: &State, now: Timestamp) -> Vec<Vec<&Task>> {
                     task.spec_version,
                     task.home.as_ref(),
                     task.volumes(),
+                    [
+                        data_nodes.of(task),
+                        successor::node_with_slot_data(state, task),
+                    ],
                 ))
                 .or_default()
                 .push(task);
@@ -319,10 +337,11 @@ fn candidates<'a>(
 ) -> (Vec<Candidate<'a>>, Trees<'a>) {
     let mut candidates = Vec::new();
     let mut trees = Trees::default();
-    let data = census::place_of_data(state, first);
+    let data = given
+        .preferred
+        .or_else(|| census::place_of_data(state, first));
     for node in nodes {
         let mut count = counts.get(&node.id).copied().unwrap_or_default();
-        count.away = data.is_some_and(|place| *place != node.id);
         let path = path(&first.spec.placement, node);
         let candidate = match filter::staying(state, node, first) {
             Ok(()) => {
@@ -354,7 +373,7 @@ fn accepts(state: &State, node: &Node, task: &Task) -> bool {
         && nodes_with_data(state, task, &home, &plain).any(|other| other.id == node.id)
 }
 
-/// The nodes to consider: the task's own node, or the one that has the data of its volumes, otherwise all.
+/// The nodes to consider: the task's own node, or the one that has its data, otherwise all.
 fn nodes_with_data<'a>(
     state: &'a State,
     task: &Task,
@@ -364,7 +383,10 @@ fn nodes_with_data<'a>(
     let nodes: Box<dyn Iterator<Item = &'a Node> + 'a> = match (&task.home, home) {
         (Some(own), _) => Box::new(state.node(own).into_iter()),
         (None, Ok(Some(home))) => Box::new(state.node(home.node).into_iter()),
-        (None, Ok(None)) => Box::new(state.nodes()),
+        (None, Ok(None)) => match successor::node_with_slot_data(state, task) {
+            Some(id) => Box::new(state.node(id).into_iter()),
+            None => Box::new(state.nodes()),
+        },
         (None, Err(_)) => Box::new(std::iter::empty()),
     };
     nodes.filter(move |node| plain.iter().all(|name| may_get(state, node, name)))

@@ -10,9 +10,6 @@ use crate::state::Load;
 pub(super) struct Rank {
     /// Nodes on which the service keeps failing come last.
     faulty: bool,
-    /// The task's data may be in a directory of another node. The loss of that node is a better reason to start without
-    /// it than an update.
-    away: bool,
     /// The values that the strategy compares.
     ///
     /// `spread` prefers the node with the fewest tasks of this service, so that the loss of a node affects as few
@@ -40,7 +37,6 @@ impl Rank {
         let most = |number: u64| u64::MAX - number;
         Self {
             faulty: count.failures >= FAULTY,
-            away: count.away,
             keys: match strategy {
                 Strategy::Spread => [stays, most(free), tasks],
                 Strategy::Binpack => [free, most(stays), most(tasks)],

@@ -16,8 +16,9 @@ use super::{
     precedence, relocation, tied_volumes, writers,
 };
 use crate::images::copies_of;
-use crate::model::{Node, Task, TaskState};
+use crate::model::{Node, NodeId, Task, TaskState};
 use crate::rules::placement;
+use crate::slot_data;
 use crate::state::{Load, State};
 
 /// What keeps a task from starting, other than the lack of a node. It may have come up after the task was placed.
@@ -65,6 +66,21 @@ pub(crate) fn fits_in_place_of(state: &State, task: &Task, old: &Task) -> bool {
     fits(node, &load, task)
         && accepts(state, node, task)
         && addresses::suffice_in_place_of(state, node, task, old)
+}
+
+/// The node on which a task of an update takes over the slot data of its predecessor, even if it must wait for that
+/// task's place. `None` if it would not fit there.
+pub(super) fn node_with_slot_data<'a>(state: &'a State, task: &Task) -> Option<&'a NodeId> {
+    let service = state.service(&task.service);
+    let service = service.filter(|service| service.has_slot_data && service.is_updating())?;
+    let old = slot_data::predecessor(state, service, task).filter(|old| old.has_slot_data())?;
+    let node = state.node(old.node.as_ref()?)?;
+    let mut load = state.load(&node.id).into_owned();
+    load.remove(old);
+    let is_possible = filter::staying(state, node, task).is_ok()
+        && fits(node, &load, task)
+        && addresses::suffice_in_place_of(state, node, task, old);
+    (is_possible && !service.is_outdated(task) && !service.states_overlap()).then_some(&node.id)
 }
 
 /// Why a pending member of a service with standbys waits, if that is only because its predecessor still runs.

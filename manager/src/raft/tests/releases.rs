@@ -27,6 +27,8 @@ const NOT_RECORDED: &[&str] = &[
     "KeepTask",
     // No release has it yet.
     "StepStack",
+    // No release has it yet.
+    "NameVolume",
     // These need managers of two versions.
     "RaiseSchema",
     "RetireFile",

@@ -36,6 +36,10 @@ fn volume_commands() -> Vec<BoxedStrategy<Command>> {
     };
     let volume = (text(), text(), any::<u64>(), any::<bool>()).prop_map(
         |(name, identity, driver, is_shared)| ReportedVolume {
+            left: (!is_shared).then(|| swarmlet_core::model::LeftCopy {
+                at: Timestamp(driver),
+                stack: name.clone(),
+            }),
             stamp: is_shared.then(|| VolumeStamp {
                 since: Timestamp(driver),
                 identity: name.clone(),

@@ -246,6 +246,9 @@ pub(super) fn commands() -> Vec<BoxedStrategy<Command>> {
         (service_id(), version())
             .prop_map(|(id, expected)| Command::HandOver { id, expected })
             .boxed(),
+        (service_id(), ".*", ".*")
+            .prop_map(|(id, owner, path)| Command::NameVolume { id, owner, path })
+            .boxed(),
         (deployment_id(), any::<u32>(), change())
             .prop_map(|(id, position, change)| Command::StageChange {
                 id,

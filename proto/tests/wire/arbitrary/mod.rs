@@ -197,6 +197,7 @@ fn service() -> impl Strategy<Value = Service> {
                 gate,
                 former_ports,
                 prefers_start_first,
+                has_slot_data: !waiting,
                 is_retained: removing && waiting,
                 restored_volumes: Vec::from_iter(waiting.then(|| RestoredVolume {
                     name: "data".to_owned(),
@@ -252,6 +253,7 @@ fn task_status() -> impl Strategy<Value = TaskStatus> {
                 let volume_files = exit_code.map(|_| VolumeFiles {
                     above_empty_mount: vec![id.clone()],
                     found_in_mount: vec!["/found".to_owned()],
+                    changed: vec!["/changed".to_owned()],
                 });
                 ContainerStatus {
                     volume_files: volume_files.clone(),
@@ -352,6 +354,7 @@ pub(crate) fn task() -> impl Strategy<Value = Task> {
         Task {
             interruption: (slot > 1).then(|| slot.to_string()),
             may_start_alone: None,
+            succession: (slot % 3 == 0).then_some(swarmlet_core::model::Succession::StartsFresh),
             primary_check: None,
             dependencies: (slot % 2 == 0).then_some(DependencyState::Unavailable),
             volume_identities: [(service_name.clone(), slot.to_string())].into(),
