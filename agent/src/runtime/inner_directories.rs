@@ -37,7 +37,12 @@ pub(super) fn has_files(data: &Path) -> bool {
 
 /// Whether an anonymous volume has data to carry over.
 pub(super) fn is_pending(data: &Path) -> bool {
-    has_files(data) && !data.with_file_name(SETTLED).exists()
+    has_files(data) && !is_settled(data)
+}
+
+/// Whether the data of an anonymous volume was carried over, or is outdated.
+pub(super) fn is_settled(data: &Path) -> bool {
+    data.with_file_name(SETTLED).exists()
 }
 
 /// Records that the data of an anonymous volume must not be carried over from now on.

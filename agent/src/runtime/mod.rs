@@ -166,6 +166,11 @@ pub trait Runtime: Send + Sync {
         task: &'a TaskId,
     ) -> BoxFuture<'a, Result<(), RuntimeError>>;
 
+    /// Creates the [slot volumes](Task::slot_volumes) that were added to a task after its container had started.
+    fn reserve_volumes<'a>(&'a self, _task: &'a Task) -> BoxFuture<'a, Result<(), RuntimeError>> {
+        Box::pin(std::future::ready(Ok(())))
+    }
+
     /// From now on, the removal of a task keeps its anonymous volumes.
     fn keep_volumes(&self) {}
 
@@ -387,7 +392,7 @@ pub struct Container {
     pub state: ContainerState,
     /// The paths that its image declares with `VOLUME`, sorted.
     pub image_volumes: Vec<String>,
-    /// What the runtime has found at these paths.
+    /// What the runtime has found at these paths, and wherever else the container can write.
     pub volume_files: Option<swarmlet_core::model::VolumeFiles>,
     /// The last result of the runtime's own health check, if the check fails.
     pub failing: Option<String>,

@@ -3,7 +3,7 @@
 //! A task whose health check fails counts as ended before its container has stopped, so that its successor can start
 //! early. Two databases on the same files would destroy them.
 
-use swarmlet_core::model::{Mount, PortMode, Task, Timestamp};
+use swarmlet_core::model::{Mount, PortMode, Succession, Task, Timestamp};
 
 use super::task_state::Entry;
 
@@ -29,6 +29,11 @@ impl Entry {
             let is_same = container.is_some_and(|found| found.task_name == next.name());
             return is_same && excludes_others(next);
         };
+        if (next.service == ended.service && next.slot == ended.slot)
+            && other.keeps_slot_data_from(next)
+        {
+            return true;
+        }
         if !other.is_ending() {
             return false;
         }
@@ -46,12 +51,30 @@ impl Entry {
         is_same && !others.any(goes_on)
     }
 
+    /// Whether the next task of its slot would start without its slot data. A program may write it only when it stops.
+    fn keeps_slot_data_from(&self, next: &Task) -> bool {
+        self.to_observed().is_some_and(|old| {
+            if self.is_stopping() {
+                return old.may_have_slot_data();
+            }
+            next.succession == Some(Succession::AwaitsData) && old.has_slot_data()
+        })
+    }
+
+    fn to_observed(&self) -> Option<Task> {
+        Some(Task {
+            status: self.status.clone(),
+            ..self.task.clone()?
+        })
+    }
+
+    fn is_stopping(&self) -> bool {
+        self.is_leaving() || self.status.state.is_terminal() || self.ends_with.is_some()
+    }
+
     fn is_ending(&self) -> bool {
         let is_drained = |task: &Task| task.draining.is_some();
-        self.is_leaving()
-            || self.status.state.is_terminal()
-            || self.ends_with.is_some()
-            || self.task.as_ref().is_some_and(is_drained)
+        self.is_stopping() || self.task.as_ref().is_some_and(is_drained)
     }
 
     pub(super) fn wait_for_predecessor(&mut self, now: Timestamp) {

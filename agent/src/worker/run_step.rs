@@ -136,6 +136,9 @@ impl RunStep {
             self.keep_logs().await;
         }
         let outcome = self.carry_out().await?;
+        if matches!(self.step, Step::Inspect | Step::Start) {
+            self.reserve_volumes().await;
+        }
         let has_ended = |it: &Container| matches!(it.state, ContainerState::Exited { .. });
         let has_ended = match &outcome {
             Outcome::Found(found) => found.iter().any(has_ended),
@@ -152,6 +155,19 @@ impl RunStep {
             tokio::spawn(async move { self.keep_logs().await });
         }
         Ok(outcome)
+    }
+
+    /// A failure loses nothing: the end of the container creates the volume, too.
+    async fn reserve_volumes(&self) {
+        let task = self
+            .task
+            .iter()
+            .filter(|task| task.slot_volumes().next().is_some());
+        for part in Vec::from_iter(task.flat_map(Task::parts)) {
+            if let Err(error) = self.runtime.reserve_volumes(&part).await {
+                tracing::warn!(task = %self.id, %error, "cannot create the volume of a database");
+            }
+        }
     }
 
     async fn keep_logs(&self) {

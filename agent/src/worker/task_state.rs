@@ -196,6 +196,11 @@ impl Entry {
         {
             self.retry_at = None;
         }
+        // The next inspection creates a volume that the leader has added.
+        self.look |= self
+            .task
+            .as_ref()
+            .is_some_and(|old| old.slot_volumes().count() != task.slot_volumes().count());
         self.assigned = true;
         self.task = Some(task);
     }

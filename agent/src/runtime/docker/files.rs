@@ -51,6 +51,11 @@ pub(super) fn copy_path(scope: &Scope, task: &TaskId, target: &str) -> PathBuf {
     directory.join(target.trim_start_matches('/'))
 }
 
+/// Whether the source of a mount is a [`copy_path`].
+pub(super) fn is_copy_path(source: &str, task: &str, target: &str) -> bool {
+    source.ends_with(&format!("/{task}/files{target}"))
+}
+
 #[cfg(test)]
 mod tests {
     use swarmlet_core::model::FileReference;

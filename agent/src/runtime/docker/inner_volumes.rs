@@ -280,7 +280,10 @@ impl DockerRuntime {
         Ok(self.described(id).await?.map_or_else(Vec::new, coverings))
     }
 
-    async fn described(&self, id: &str) -> Result<Option<ContainerInspectResponse>, RuntimeError> {
+    pub(super) async fn described(
+        &self,
+        id: &str,
+    ) -> Result<Option<ContainerInspectResponse>, RuntimeError> {
         let client = self.client(CALL_DEADLINE)?;
         let call = client.inspect_container(id, None::<InspectContainerOptions>);
         match self.call(CALL_DEADLINE, call).await? {
@@ -316,7 +319,7 @@ pub(super) fn has_mounts(task: &Task) -> bool {
     mounts.any(|mount| !mount.source.is_empty())
 }
 
-fn is_one_off(task: &Task) -> bool {
+pub(super) fn is_one_off(task: &Task) -> bool {
     let container = task.spec.container();
     container.is_some_and(|container| container.labels.contains_key(OneOff::LABEL))
 }
@@ -348,7 +351,7 @@ fn failure(volume: &Covering, error: &io::Error) -> RuntimeError {
 }
 
 /// Has no time limit: a copy to another file system takes as long as the data needs.
-async fn blocking<T: Send + 'static>(
+pub(super) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {
     tokio::task::spawn_blocking(work).await?

@@ -120,7 +120,6 @@ impl DockerRuntime {
                 Ok(Some(container))
             }
             Answer::Error(404, _) => {
-                self.volume_searches.forget(id);
                 self.exits.forget(id);
                 Ok(None)
             }
@@ -190,7 +189,11 @@ impl DockerRuntime {
         found: Labelled,
         run: &Arc<Run>,
     ) -> Result<Option<Container>, RuntimeError> {
-        if let Some(container) = self.cache.get(&found.id, &found.summary) {
+        if let Some(mut container) = self.cache.get(&found.id, &found.summary) {
+            container.volume_files = self
+                .volume_searches
+                .refresh(&found.id, container.volume_files)
+                .await;
             return Ok(Some(container));
         }
         if self.starts.lock().contains(&found.id) {
@@ -215,9 +218,7 @@ impl DockerRuntime {
             return Err(silent());
         };
         let container = answer?;
-        if let Some(container) = &container
-            && !self.volume_searches.is_open(&container.id)
-        {
+        if let Some(container) = &container {
             self.cache.put(found.summary, container);
         }
         Ok(container)

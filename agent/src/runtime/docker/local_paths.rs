@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 
 use swarmlet_core::model::{ContainerSpec, LocalKind, LocalPath, Mount, Task, path_below};
 
+use super::slot_data::moves::note_upload;
 use super::volumes::{fresh_identity, off_thread};
 use super::{DockerRuntime, files};
 use crate::runtime::filling::{self, Access, Tree, User};
@@ -188,7 +189,8 @@ fn copy(from: &Path, to: &Path) -> io::Result<()> {
     }
     // An earlier container of the task may have left one. After any other failure, the copy fails, too.
     let _ = fs::remove_file(to);
-    fs::copy(from, to).map(drop)
+    fs::copy(from, to)?;
+    note_upload(to)
 }
 
 fn failed(path: &LocalPath, error: &io::Error) -> RuntimeError {

@@ -49,6 +49,7 @@ mod resolve;
 mod rotation;
 mod selftest_image;
 mod shutdown;
+mod slot_data;
 mod start_period;
 mod steps;
 mod storage;
@@ -58,6 +59,7 @@ mod user_namespace;
 mod volume_files;
 mod volume_users;
 mod volumes;
+mod writable;
 mod written;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -155,6 +157,8 @@ pub struct DockerRuntime {
     volume_searches: volume_files::VolumeSearches,
     /// Whether no container has data to carry over: see [`inner_volumes`].
     has_no_coverings: Arc<AtomicBool>,
+    /// Held while [`slot_data`] moves.
+    slot_moves: Arc<Mutex<()>>,
     /// Set by [`Runtime::keep_volumes`].
     keeps_volumes: Arc<AtomicBool>,
     /// The networks that the engine has had since the last failed start. Held while networks are changed.
@@ -202,6 +206,7 @@ impl DockerRuntime {
             unlimited_logs: Unlimited::default(),
             volume_searches: volume_files::VolumeSearches::default(),
             has_no_coverings: Arc::default(),
+            slot_moves: Arc::default(),
             keeps_volumes: Arc::default(),
             networks: Arc::default(),
             nano_cpus: Arc::default(),
@@ -353,6 +358,12 @@ impl Runtime for DockerRuntime {
             if let Some(container) = &found {
                 self.carry_over_after(container).await;
             }
+            // A successor on this node tries again, and reports the error.
+            if !found.as_ref().is_some_and(Container::is_running)
+                && let Err(error) = self.leave_slot_data(|writer| writer.task == task.as_str()).await
+            {
+                tracing::warn!(%error, "the data of an ended container is still in its anonymous volume");
+            }
             Ok(found)
         }
         .boxed()
@@ -384,6 +395,10 @@ impl Runtime for DockerRuntime {
         task: &'a TaskId,
     ) -> BoxFuture<'a, Result<(), RuntimeError>> {
         self.remove_task(scope, task).boxed()
+    }
+
+    fn reserve_volumes<'a>(&'a self, task: &'a Task) -> BoxFuture<'a, Result<(), RuntimeError>> {
+        self.reserve_slot_volumes(task).boxed()
     }
 
     fn keep_volumes(&self) {
@@ -441,12 +456,17 @@ impl Runtime for DockerRuntime {
         &'a self,
         name: &'a str,
     ) -> BoxFuture<'a, Result<Vec<PathBuf>, RuntimeError>> {
-        self.pending_for(name).boxed()
+        async move { Ok([self.pending_for(name).await?, self.pending_slot_data(name)].concat()) }
+            .boxed()
     }
 
     fn complete_volume<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<(), RuntimeError>> {
         let carried = self.carry_over(move |volume, _| volume.is_below(name), None);
-        async move { carried.await.map(drop) }.boxed()
+        async move {
+            carried.await?;
+            self.complete_slot_volume(name).await
+        }
+        .boxed()
     }
 
     fn volume_users<'a>(

@@ -76,7 +76,10 @@ impl DockerRuntime {
         let id = self.creations.wait(&task.id, creation).await?;
         self.identities.note(&task.id, &id);
         self.fill_hosts(scope, task, &id).await?;
-        let opened = self.open_local_paths(scope, task, &id).await;
+        let opened = match self.inherit_slot_data(task, &id).await {
+            Ok(()) => self.open_local_paths(scope, task, &id).await,
+            failed => failed,
+        };
         let started = match opened.and_then(|()| self.remap_files(scope, task)) {
             Ok(()) => self.connect_and_start(task, &id).await,
             failed => failed,
@@ -104,7 +107,7 @@ impl DockerRuntime {
     ) -> Result<Creation, RuntimeError> {
         self.wait_for_earlier_nodes(scope, task).await?;
         self.wait_for_docker_swarm(scope, task).await?;
-        self.provide_volumes(scope, task).await?;
+        self.provide_data(scope, task).await?;
         self.ensure_networks(scope, task).await?;
         network::write_resolver(scope, task)?;
         if !task.spec.docker_sockets().is_empty() {
@@ -252,6 +255,7 @@ impl DockerRuntime {
         id: &str,
         options: RemoveContainerOptionsBuilder,
     ) -> Result<(), RuntimeError> {
+        self.leave_before_removal(id).await?;
         let options = options.force(true).build();
         let client = self.client(CALL_DEADLINE)?;
         match self
@@ -259,7 +263,10 @@ impl DockerRuntime {
             .await?
         {
             // 409: another client is already removing it.
-            Answer::Value(()) | Answer::Error(404 | 409, _) => Ok(()),
+            Answer::Value(()) | Answer::Error(404 | 409, _) => {
+                self.volume_searches.forget(id);
+                Ok(())
+            }
             Answer::Error(_, message) => Err(RuntimeError::Refused(message)),
         }
     }
@@ -279,6 +286,9 @@ impl DockerRuntime {
             self.remove_with(&id, RemoveContainerOptionsBuilder::new().v(!keeps_volumes))
                 .await?;
         }
+        // Someone else may have removed the container, and its files are in the task's directory.
+        self.leave_slot_data(|writer| writer.task == task.as_str())
+            .await?;
         network::remove_resolver(scope, task);
         self.identities.forget(task);
         Ok(())

@@ -1,240 +1,236 @@
-//! Finds the data that a container writes to its image's `VOLUME` while a mount below that path stays empty.
-//! [`swarmlet_core::anonymous_data`] says what follows from that.
+//! Watches the places to which containers [can write](super::writable), for the reports in [`VolumeFiles`].
 //!
-//! No event announces a file. So each list inspects such a container again, until all those mounts have files.
+//! No event announces a file, and a watch for each directory would exhaust the kernel's limit. So each list of containers
+//! searches again where nothing has changed yet. A container that has ended gets one last search.
 
-use std::collections::BTreeMap;
-use std::fs;
-use std::os::unix::fs::MetadataExt;
-use std::path::{Path, PathBuf};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use bollard::models::{ContainerInspectResponse, MountPoint};
-use swarmlet_core::model::{Timestamp, VolumeFiles, path_below};
+use bollard::models::ContainerInspectResponse;
+use swarmlet_core::model::VolumeFiles;
 
 use super::inspect::Requests;
 use super::label;
-use super::volumes::is_anonymous;
+use super::writable::Writer;
 
 /// A list waits one second for an inspection, and a file server may hang.
 const SEARCH_TIMEOUT: Duration = Duration::from_millis(300);
 
-/// Bounds a search that repeats every few seconds. A larger volume counts as written.
-const MAX_ENTRIES: usize = 2000;
+/// The pause after a search, as a multiple of its duration. A large tree then costs 0.5 % of a processor.
+const PAUSE_FACTOR: u32 = 200;
 
-/// The last results. Clones share them.
+/// The watched containers by their identifiers. Clones share them.
 #[derive(Debug, Clone, Default)]
 pub(super) struct VolumeSearches {
-    /// By container, unless all its mounts have files.
-    written: Arc<Mutex<BTreeMap<String, Vec<String>>>>,
+    watches: Arc<Mutex<BTreeMap<String, Watch>>>,
     running: Requests,
 }
 
-/// An anonymous volume of the image with writable mounts below it.
-struct OuterVolume {
-    path: String,
-    directory: PathBuf,
-    /// The directories of these mounts on the host.
-    inner: Vec<PathBuf>,
-    /// What the engine has created in the volume for all mounts below it.
-    mount_points: Vec<PathBuf>,
+#[derive(Debug)]
+struct Watch {
+    writer: Arc<Writer>,
+    changed: BTreeSet<String>,
+    above_empty_mount: Vec<String>,
+    /// `None` after the last search.
+    next_at: Option<Instant>,
 }
 
 impl VolumeSearches {
-    /// `None` if there is nothing to report. If the disk is slow, the last result counts.
+    /// Takes a new inspection of a container. `None` if there is nothing to report.
     pub(super) async fn files(
         &self,
         id: &str,
         found: &ContainerInspectResponse,
     ) -> Option<VolumeFiles> {
-        let volumes = outer_volumes(found);
-        let state = found
-            .state
-            .as_ref()
-            .filter(|state| state.running == Some(true));
-        if volumes.is_empty() || state.is_none() {
-            self.forget(id);
-        } else if let Some(request) = self.running.begin(id) {
-            self.lock().entry(id.to_owned()).or_default();
-            let created = found.created.clone().unwrap_or_default();
-            let started = state
-                .and_then(|state| state.started_at.clone())
-                .unwrap_or_default();
-            let (searches, id) = (self.clone(), id.to_owned());
-            let search = tokio::task::spawn_blocking(move || {
-                match search(volumes, &created, &started) {
-                    Some(paths) => drop(searches.lock().insert(id, paths)),
-                    None => searches.forget(&id),
-                }
-                drop(request);
+        if let Some(writer) = Writer::of(found).map(Arc::new) {
+            let mut watches = self.lock();
+            let watch = watches.entry(id.to_owned()).or_insert_with(|| Watch {
+                writer: writer.clone(),
+                changed: BTreeSet::new(),
+                above_empty_mount: Vec::new(),
+                next_at: Some(Instant::now()),
             });
-            // A late search stores its result for the next inspection.
-            let _ = tokio::time::timeout(SEARCH_TIMEOUT, search).await;
+            if watch.writer.active_at != writer.active_at {
+                watch.next_at = Some(Instant::now());
+            }
+            watch.writer = writer;
         }
-        let labels = found
-            .config
-            .as_ref()
-            .and_then(|config| config.labels.as_ref());
-        let paths = labels.and_then(|labels| labels.get(label::FOUND_FILES));
+        let labels = found.config.iter().flat_map(|config| &config.labels);
+        let paths = labels.filter_map(|labels| labels.get(label::FOUND_FILES));
         let files = VolumeFiles {
-            above_empty_mount: self.lock().get(id).cloned().unwrap_or_default(),
             found_in_mount: paths
-                .into_iter()
                 .flat_map(|paths| paths.lines())
                 .map(str::to_owned)
                 .collect(),
-            changed: Vec::new(),
+            ..VolumeFiles::default()
         };
+        self.refresh(id, Some(files)).await
+    }
+
+    /// Brings an earlier report up to date. If the disk is slow, the last result counts.
+    pub(super) async fn refresh(
+        &self,
+        id: &str,
+        files: Option<VolumeFiles>,
+    ) -> Option<VolumeFiles> {
+        let is_due = |watch: &Watch| watch.next_at.is_some_and(|at| at <= Instant::now());
+        let is_due = self.lock().get(id).is_some_and(is_due);
+        if let Some(request) = is_due.then(|| self.running.begin(id)).flatten() {
+            let (searches, id) = (self.clone(), id.to_owned());
+            let search = tokio::task::spawn_blocking(move || {
+                searches.search(&id);
+                drop(request);
+            });
+            // A late search stores its result for the next list.
+            let _ = tokio::time::timeout(SEARCH_TIMEOUT, search).await;
+        }
+        let mut files = files.unwrap_or_default();
+        if let Some(watch) = self.lock().get(id) {
+            files.changed = watch.changed.iter().cloned().collect();
+            files.above_empty_mount.clone_from(&watch.above_empty_mount);
+        }
         (files != VolumeFiles::default()).then_some(files)
     }
 
-    /// Whether the result for a container may change.
-    pub(super) fn is_open(&self, id: &str) -> bool {
-        self.lock().contains_key(id)
+    fn search(&self, id: &str) {
+        let known = self
+            .lock()
+            .get(id)
+            .map(|watch| (watch.writer.clone(), watch.changed.clone()));
+        let Some((writer, changed)) = known else {
+            return;
+        };
+        let (began, mut above_empty_mount) = (Instant::now(), Vec::new());
+        for place in &writer.places {
+            if !changed.contains(&place.path) {
+                if !writer.has_changed(place) {
+                    continue;
+                }
+                self.note_change(id, &place.path);
+            }
+            if writer.is_running && place.has_empty_mount() && writer.has_written(place) {
+                above_empty_mount.push(place.path.clone());
+            }
+        }
+        if let Some(watch) = self.lock().get_mut(id) {
+            watch.above_empty_mount = above_empty_mount;
+            // The container may have started or ended during the search.
+            if watch.writer.active_at == writer.active_at {
+                let pause = began.elapsed() * PAUSE_FACTOR;
+                watch.next_at = writer.is_running.then(|| Instant::now() + pause);
+            }
+        }
+    }
+
+    pub(super) fn note_change(&self, id: &str, path: &str) {
+        if let Some(watch) = self.lock().get_mut(id) {
+            watch.changed.insert(path.to_owned());
+        }
+    }
+
+    /// The watched containers that `wanted` selects, as they were last inspected. They may no longer exist.
+    pub(super) fn writers(&self, wanted: impl Fn(&Writer) -> bool) -> Vec<Arc<Writer>> {
+        let watches = self.lock();
+        let writers = watches.values().map(|watch| &watch.writer);
+        writers.filter(|writer| wanted(writer)).cloned().collect()
     }
 
     pub(super) fn forget(&self, id: &str) {
         self.lock().remove(id);
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Vec<String>>> {
-        self.written.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Watch>> {
+        self.watches.lock().unwrap_or_else(PoisonError::into_inner)
     }
-}
-
-fn outer_volumes(found: &ContainerInspectResponse) -> Vec<OuterVolume> {
-    let points = || found.mounts.iter().flatten();
-    let request = |point: &MountPoint| {
-        let mut requested = found
-            .host_config
-            .iter()
-            .flat_map(|host| &host.mounts)
-            .flatten();
-        requested.find(|mount| {
-            mount
-                .target
-                .as_deref()
-                .map(|path| path.trim_end_matches('/'))
-                == point.destination.as_deref()
-        })
-    };
-    let is_unnamed = |point: &MountPoint| point.name.as_deref().is_some_and(is_anonymous);
-    let written_directory = |point: &MountPoint| {
-        let root = point
-            .source
-            .as_ref()
-            .filter(|_| point.rw == Some(true) && !is_unnamed(point))?;
-        let subpath =
-            request(point).and_then(|mount| mount.volume_options.as_ref()?.subpath.as_deref());
-        Some(Path::new(root).join(subpath.unwrap_or_default()))
-    };
-    let outer = |point: &MountPoint| {
-        let (path, directory) = (
-            point.destination.clone()?,
-            PathBuf::from(point.source.as_ref()?),
-        );
-        let (mut inner, mut mount_points) = (Vec::new(), Vec::new());
-        for other in points() {
-            if let Some(below) = path_below(&path, other.destination.as_deref()?) {
-                inner.extend(written_directory(other));
-                mount_points.push(directory.join(below));
-            }
-        }
-        (!inner.is_empty()).then_some(OuterVolume {
-            path,
-            directory,
-            inner,
-            mount_points,
-        })
-    };
-    let of_image = points().filter(|point| is_unnamed(point) && request(point).is_none());
-    of_image.filter_map(outer).collect()
-}
-
-/// The sorted paths of the written volumes above an empty mount; `None` if no mount is empty.
-fn search(mut volumes: Vec<OuterVolume>, created: &str, started: &str) -> Option<Vec<String>> {
-    let is_empty = |directory: &PathBuf| {
-        fs::read_dir(directory).is_ok_and(|entries| {
-            entries
-                .flatten()
-                .all(|entry| entry.file_name() == "lost+found")
-        })
-    };
-    volumes.retain(|volume| volume.inner.iter().any(is_empty));
-    volumes.sort_by(|one, other| one.path.cmp(&other.path));
-    let written = volumes
-        .iter()
-        .filter(|volume| is_written(volume, created, started));
-    (!volumes.is_empty()).then(|| written.map(|volume| volume.path.clone()).collect())
-}
-
-/// The engine copies the image's files before the start, and keeps their modification times.
-fn is_written(volume: &OuterVolume, created: &str, started: &str) -> bool {
-    let (mut directories, mut count) = (vec![volume.directory.clone()], 0);
-    while let Some(directory) = directories.pop() {
-        let entries = fs::read_dir(directory).into_iter().flatten().flatten();
-        for entry in entries.filter(|entry| !volume.mount_points.contains(&entry.path())) {
-            count += 1;
-            let Ok(file) = entry.metadata() else { continue };
-            let is_new = || {
-                is_after(file.mtime(), file.mtime_nsec(), created)
-                    || is_after(file.ctime(), file.ctime_nsec(), started)
-            };
-            if count > MAX_ENTRIES || (file.is_file() && is_new()) {
-                return true;
-            }
-            directories.extend(file.is_dir().then(|| entry.path()));
-        }
-    }
-    false
-}
-
-/// Compares a time of a file with one of the engine. Without the zone, both sort as texts.
-fn is_after(seconds: i64, nanoseconds: i64, engine_time: &str) -> bool {
-    let millis = seconds
-        .saturating_mul(1000)
-        .saturating_add(nanoseconds / 1_000_000);
-    let time = Timestamp(u64::try_from(millis).unwrap_or(0)).to_string();
-    time.trim_end_matches('Z') > engine_time.trim_end_matches('Z')
 }
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+    use std::path::Path;
+
+    use serde_json::{Value, json};
+    use swarmlet_proto::clock;
+
     use super::*;
+
+    /// The times of files advance with the kernel's tick.
+    fn tick() {
+        std::thread::sleep(Duration::from_millis(15));
+    }
+
+    /// A container that starts now.
+    fn started(mounts: &Value) -> ContainerInspectResponse {
+        tick();
+        let now = clock::now().to_string();
+        tick();
+        serde_json::from_value(json!({
+            "Id": "c", "Created": now, "State": {"Running": true, "StartedAt": now},
+            "Config": {"Labels": {label::TASK: "t1"}}, "Mounts": mounts,
+        }))
+        .unwrap()
+    }
+
+    fn anonymous(source: &Path, target: &str) -> Value {
+        json!({"Name": "a".repeat(64), "Source": source, "Destination": target, "RW": true})
+    }
+
+    async fn report(found: &ContainerInspectResponse) -> VolumeFiles {
+        let searches = VolumeSearches::default();
+        searches.files("c", found).await;
+        searches.search("c");
+        searches.refresh("c", None).await.unwrap_or_default()
+    }
 
     #[tokio::test]
     async fn only_new_files_above_an_empty_mount_are_reported() {
         let [outer, inner] = [(); 2].map(|()| tempfile::tempdir().unwrap());
-        let found: ContainerInspectResponse = serde_json::from_value(serde_json::json!({
-            "Created": "2020-01-01T00:00:00Z",
-            "State": {"Running": true, "StartedAt": "2999-01-01T00:00:00Z"},
-            "Mounts": [
-                {"Name": "a".repeat(64), "Source": outer.path(), "Destination": "/pg", "RW": true},
-                {"Name": "data", "Source": inner.path(), "Destination": "/pg/data", "RW": true},
-                {"Source": "/nowhere", "Destination": "/pg/config", "RW": false},
-            ],
-        }))
-        .unwrap();
-        let paths = || {
-            search(
-                outer_volumes(&found),
-                "2020-01-01T00:00:00Z",
-                "2999-01-01T00:00:00Z",
-            )
-        };
+        fs::write(outer.path().join("readme"), "").unwrap();
+        let found = started(&json!([
+            anonymous(outer.path(), "/pg"),
+            {"Name": "data", "Source": inner.path(), "Destination": "/pg/data", "RW": true},
+            {"Source": "/nowhere", "Destination": "/pg/config", "RW": false},
+        ]));
         fs::create_dir(inner.path().join("lost+found")).unwrap();
-        fs::create_dir(outer.path().join("18")).unwrap();
         fs::write(outer.path().join("config"), "").unwrap();
-        let of_image = fs::File::create(outer.path().join("readme")).unwrap();
-        of_image.set_modified(std::time::UNIX_EPOCH).unwrap();
-        let searches = VolumeSearches::default();
-        assert_eq!(searches.files("c", &found).await, None);
-        assert!(searches.is_open("c"));
-
+        assert_eq!(report(&found).await, VolumeFiles::default());
+        fs::create_dir(outer.path().join("18")).unwrap();
+        assert_eq!(report(&found).await.above_empty_mount, [""; 0]);
         fs::write(outer.path().join("18/rows"), "1").unwrap();
-        assert_eq!(paths().unwrap(), ["/pg"]);
+        assert_eq!(report(&found).await.above_empty_mount, ["/pg"]);
         fs::write(inner.path().join("rows"), "1").unwrap();
-        assert_eq!(paths(), None);
+        assert_eq!(report(&found).await.above_empty_mount, [""; 0]);
+    }
+
+    #[tokio::test]
+    async fn any_change_counts_in_a_volume_and_only_a_file_in_a_host_path() {
+        type Change = fn(&Path) -> std::io::Result<()>;
+        let cases: [(Change, &[&str]); 5] = [
+            (|top| fs::read(top.join("a/file")).map(drop), &[]),
+            (
+                |top| fs::write(top.join("a/file"), "2"),
+                &["/host", "/volume"],
+            ),
+            (
+                |top| fs::rename(top.join("a/file"), top.join("b")),
+                &["/host", "/volume"],
+            ),
+            (|top| fs::remove_file(top.join("a/file")), &["/volume"]),
+            (|top| fs::create_dir(top.join("b")), &["/volume"]),
+        ];
+        for (change, expected) in cases {
+            let top = tempfile::tempdir().unwrap();
+            fs::create_dir(top.path().join("a")).unwrap();
+            fs::write(top.path().join("a/file"), "1").unwrap();
+            let found = started(&json!([
+                anonymous(top.path(), "/volume"),
+                {"Type": "bind", "Source": top.path(), "Destination": "/host", "RW": true},
+                {"Type": "bind", "Source": top.path(), "Destination": "/read", "RW": false},
+                {"Type": "volume", "Name": "data", "Source": top.path(), "Destination": "/named", "RW": true},
+            ]));
+            change(top.path()).unwrap();
+            assert_eq!(report(&found).await.changed, expected);
+        }
     }
 }

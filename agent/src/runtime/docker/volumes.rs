@@ -24,7 +24,7 @@ use ring::rand::{SecureRandom, SystemRandom};
 use rustix::fs::{AtFlags, CWD, StatxFlags};
 use swarmlet_core::model::{MountKind, ReportedVolume, Task, VolumeDriver};
 
-use super::{Answer, CALL_DEADLINE, DockerRuntime, label};
+use super::{Answer, CALL_DEADLINE, DockerRuntime, label, slot_data};
 use crate::runtime::placeholder::expand_mount;
 use crate::runtime::volume::{HostVolume, HostVolumes, check_own_files, read_stamp};
 use crate::runtime::{RuntimeError, Scope};
@@ -117,6 +117,11 @@ impl DockerRuntime {
             checked.map_err(|error| RuntimeError::Refused(error.to_string()))?;
         }
         self.release(name).await?;
+        self.remove_unused(name).await
+    }
+
+    /// The engine refuses while any container has the volume.
+    pub(super) async fn remove_unused(&self, name: &str) -> Result<(), RuntimeError> {
         let client = self.client(CALL_DEADLINE)?;
         let call = client.remove_volume(name, None::<RemoveVolumeOptions>);
         match self.call(CALL_DEADLINE, call).await? {
@@ -161,6 +166,7 @@ impl DockerRuntime {
         for id in users.into_iter().filter_map(|user| user.id) {
             // Without force, a container that was started in the meantime stays, and so does the volume.
             let has_data = self.carry_over_from(&id).await?;
+            self.leave_before_removal(&id).await?;
             let options = RemoveContainerOptionsBuilder::new().v(!has_data).build();
             self.call(CALL_DEADLINE, client.remove_container(&id, Some(options)))
                 .await?;
@@ -263,6 +269,7 @@ fn describe(volume: Volume) -> HostVolume {
     };
     let mut labels: BTreeMap<String, String> = volume.labels.into_iter().collect();
     let labelled = labels.remove(IDENTITY);
+    let stack = labels.remove(slot_data::LEFT_BY);
     let data = Some(PathBuf::from(&volume.mountpoint)).filter(|_| driver.is_plain());
     let identity = data
         .as_ref()
@@ -274,7 +281,10 @@ fn describe(volume: Volume) -> HostVolume {
             driver: driver.fingerprint(),
             is_shared: driver.is_shared(),
             stamp: data.as_deref().and_then(read_stamp),
-            left: None,
+            left: data
+                .as_deref()
+                .zip(stack)
+                .and_then(|(data, stack)| slot_data::moves::left_copy(data, stack)),
         },
         // `_data` itself is missing for a moment while a restore replaces it.
         directory: data.filter(|data| data.parent().is_some_and(Path::is_dir)),

@@ -1,0 +1,396 @@
+//! Moves the slot data of a container that has ended into a *left copy*, and from there into the next container of its slot.
+//! [`swarmlet_core::slot_data`] has the design.
+//!
+//! ```text
+//! anonymous volume ──rename──▶ volume TASK.PATH ──rename──▶ anonymous volume of the successor, before it starts
+//! ```
+//!
+//! The data is left when the end is noticed, and in any case before a successor is created, before the container is removed,
+//! and before the volume is copied. Everything follows from the engine's description of a container, so one that an earlier
+//! version has started is no special case.
+//!
+//! | event | result |
+//! |---|---|
+//! | the agent or the host dies at any step | the step is repeated |
+//! | the successor cannot start | its removal leaves the data again |
+//! | the data cannot be moved | no successor starts here, and the container stays |
+//! | someone removes the container without its volumes | the data is left all the same, unless the daemon is down then |
+//! | a task has mounted the left copy by its name | it is a named volume from then on, and the next copy gets another name |
+//! | the daemon cannot see the engine's files | nothing passes on |
+
+pub(super) mod moves;
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use ring::digest::{SHA256, digest};
+use swarmlet_core::model::{MountKind, Succession, Task, Timestamp, slot_volume_name};
+use swarmlet_proto::clock;
+
+use self::moves::Origin;
+use super::DockerRuntime;
+use super::inner_volumes::{blocking, is_one_off};
+use super::writable::{Writable, WritableKind, Writer};
+use crate::runtime::inner_directories::has_files;
+use crate::runtime::placeholder::expand_mount;
+use crate::runtime::{RuntimeError, Scope};
+
+/// Marks a volume that was created as a left copy. Its value is the name of the stack.
+pub(super) const LEFT_BY: &str = "swarmlet.volume.left-by";
+
+/// A left copy of the engine.
+struct SlotCopy {
+    name: String,
+    data: PathBuf,
+    origin: Option<Origin>,
+}
+
+impl DockerRuntime {
+    /// Leaves the data of the containers that `wanted` selects, if they have ended. Returns those that still exist.
+    pub(super) async fn leave_slot_data(
+        &self,
+        wanted: impl Fn(&Writer) -> bool,
+    ) -> Result<Vec<Arc<Writer>>, RuntimeError> {
+        let mut existing = Vec::new();
+        for known in self.volume_searches.writers(wanted) {
+            let found = self.described(&known.container).await?;
+            let writer = match found.as_ref().and_then(Writer::of) {
+                Some(writer) => Arc::new(writer),
+                None => Arc::new(known.removed_by(clock::now())),
+            };
+            if !writer.is_running {
+                self.leave(&writer).await?;
+            }
+            match found {
+                Some(_) => existing.push(writer),
+                None => self.volume_searches.forget(&writer.container),
+            }
+        }
+        Ok(existing)
+    }
+
+    /// Leaves the data of a container that is about to be removed, even if it runs.
+    pub(super) async fn leave_before_removal(&self, id: &str) -> Result<(), RuntimeError> {
+        match self.described(id).await?.as_ref().and_then(Writer::of) {
+            Some(writer) => self.leave(&Arc::new(writer)).await,
+            None => Ok(()),
+        }
+    }
+
+    async fn leave(&self, writer: &Arc<Writer>) -> Result<(), RuntimeError> {
+        let _alone = self.slot_moves.lock().await;
+        for place in writer.slot_places() {
+            let is_file = place.kind == WritableKind::File;
+            if (!is_file && moves::is_moved(&place.source)) || !has_changed(writer, place).await? {
+                continue;
+            }
+            self.volume_searches
+                .note_change(&writer.container, &place.path);
+            let Some(copy) = self.provide_copy(writer, &place.path).await? else {
+                continue;
+            };
+            let (source, origin) = (
+                place.source.clone(),
+                origin(writer, writer.active_at, is_file),
+            );
+            let moved = blocking(move || moves::leave(&source, &copy.data, &origin)).await;
+            moved.map_err(|error| failure(&writer.task_name, &place.path, &error))?;
+        }
+        Ok(())
+    }
+
+    /// Provides the named volumes of a task, after its predecessors have left their data.
+    pub(super) async fn provide_data(
+        &self,
+        scope: &Scope,
+        task: &Task,
+    ) -> Result<(), RuntimeError> {
+        if is_one_off(task) {
+            return self.provide_volumes(scope, task).await;
+        }
+        for old in self.leave_slot_data(is_predecessor(task)).await? {
+            for place in old.slot_places().filter(|_| old.is_running) {
+                let is_named = task.slot_volumes().any(|(_, path)| path == place.path);
+                let awaits = is_named || task.succession == Some(Succession::AwaitsData);
+                if awaits && has_changed(&old, place).await? {
+                    self.volume_searches
+                        .note_change(&old.container, &place.path);
+                    return Err(RuntimeError::Unfinished(format!(
+                        "waits for the previous container to stop, because that has data at {}",
+                        place.path
+                    )));
+                }
+            }
+        }
+        self.provide_volumes(scope, task).await?;
+        let mounts = task
+            .spec
+            .containers
+            .iter()
+            .flat_map(|container| &container.mounts);
+        for mount in
+            mounts.filter(|mount| mount.kind == MountKind::Volume && !mount.source.is_empty())
+        {
+            let mount = expand_mount(mount, scope, task)?;
+            let is_whole = !mount.read_only && mount.options.volume.subpath.is_empty();
+            let path = mount.target.trim_end_matches('/');
+            self.use_named(task, &mount.source, Some(path).filter(|_| is_whole))
+                .await?;
+        }
+        Ok(())
+    }
+
+    /// Makes a left copy a named volume. An empty volume that is mounted at the `path` of slot data gets that data.
+    async fn use_named(
+        &self,
+        task: &Task,
+        name: &str,
+        path: Option<&str>,
+    ) -> Result<(), RuntimeError> {
+        let Some(volume) = self.inspect_named(name).await? else {
+            return Ok(());
+        };
+        let Some(target) = volume.directory else {
+            return Ok(());
+        };
+        let _alone = self.slot_moves.lock().await;
+        let failed = |error| failure(&task.name(), name, &error);
+        if volume.reported.left.is_some() || moves::origin(&target).is_some() {
+            let data = target.clone();
+            blocking(move || moves::claim(&data))
+                .await
+                .map_err(failed)?;
+        }
+        let Some(path) = path.filter(|_| !has_files(&target)) else {
+            return Ok(());
+        };
+        let copy = self.inheritance(task, path, &target).await?;
+        if let Some((copy, _)) = copy.filter(|(_, origin)| !origin.is_file)
+            && self.running_with(name).await?.is_empty()
+        {
+            let data = copy.data.clone();
+            blocking(move || moves::fill(&data, &target))
+                .await
+                .map_err(failed)?;
+            self.discard_copy(&copy).await;
+        }
+        Ok(())
+    }
+
+    /// Gives the new container `id` the data that its predecessors have left.
+    pub(super) async fn inherit_slot_data(
+        &self,
+        task: &Task,
+        id: &str,
+    ) -> Result<(), RuntimeError> {
+        let Some(writer) = self.described(id).await?.as_ref().and_then(Writer::of) else {
+            return Ok(());
+        };
+        for place in writer.slot_places() {
+            let _alone = self.slot_moves.lock().await;
+            let is_file = place.kind == WritableKind::File;
+            let copy = self.inheritance(task, &place.path, &place.source).await?;
+            let Some((copy, origin)) = copy.filter(|(_, origin)| origin.is_file == is_file) else {
+                continue;
+            };
+            let (data, target) = (copy.data.clone(), place.source.clone());
+            let moved = blocking(move || moves::inherit(&data, &origin, &target)).await;
+            moved.map_err(|error| failure(&writer.task_name, &place.path, &error))?;
+            self.discard_copy(&copy).await;
+        }
+        Ok(())
+    }
+
+    /// Creates the named volumes that the leader has added to a running task, so that backups and moves find them.
+    pub(super) async fn reserve_slot_volumes(&self, task: &Task) -> Result<(), RuntimeError> {
+        let is_own = |writer: &Writer| writer.task == task.id.as_str() && writer.is_running;
+        for writer in self.volume_searches.writers(is_own) {
+            for (_, path) in task.slot_volumes() {
+                if writer.slot_places().any(|place| place.path == path) {
+                    let _alone = self.slot_moves.lock().await;
+                    let Some(copy) = self.provide_copy(&writer, path).await? else {
+                        continue;
+                    };
+                    let waiting = origin(&writer, Timestamp(0), false);
+                    let reserved = blocking(move || moves::reserve(&copy.data, &waiting)).await;
+                    reserved.map_err(|error| failure(&writer.task_name, path, &error))?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// The directories whose data a volume gets when their containers end.
+    pub(super) fn pending_slot_data(&self, name: &str) -> Vec<PathBuf> {
+        let writers = self.volume_searches.writers(|writer| writer.is_running);
+        let places = writers
+            .iter()
+            .flat_map(|writer| places_of_volume(writer, name));
+        places.map(|place| place.source.clone()).collect()
+    }
+
+    /// Leaves all data that belongs into a volume.
+    pub(super) async fn complete_slot_volume(&self, name: &str) -> Result<(), RuntimeError> {
+        let has_data = |writer: &Writer| places_of_volume(writer, name).next().is_some();
+        let writers = self.leave_slot_data(has_data).await?;
+        let is_named = self
+            .inspect_named(name)
+            .await?
+            .is_some_and(|volume| volume.reported.left.is_none());
+        match writers.iter().find(|writer| writer.is_running && is_named) {
+            Some(writer) => Err(RuntimeError::Refused(format!(
+                "task {} still uses volume {name}: stop it, and try again",
+                writer.task_name
+            ))),
+            None => Ok(()),
+        }
+    }
+
+    /// The left copy that a task gets at a path, unless a later container has had its own data there.
+    async fn inheritance(
+        &self,
+        task: &Task,
+        path: &str,
+        target: &Path,
+    ) -> Result<Option<(SlotCopy, Origin)>, RuntimeError> {
+        let Ok(copy) = self.find_copy(&task.name(), path).await? else {
+            return Ok(None);
+        };
+        let Some(origin) = copy.origin.clone() else {
+            return Ok(None);
+        };
+        let is_later = |old: &Arc<Writer>| {
+            old.has_started()
+                && old.task != origin.task
+                && (old.is_running || old.active_at.0 > origin.at_ms)
+                && old.slot_places().any(|place| place.path == path)
+        };
+        let is_outdated = task.succession == Some(Succession::StartsFresh)
+            || self
+                .volume_searches
+                .writers(is_predecessor(task))
+                .iter()
+                .any(is_later);
+        let is_due = origin.service == task.service.as_str()
+            && (origin.task == task.id.as_str() || !is_outdated)
+            && moves::is_complete(&copy.data, &origin, target);
+        Ok(is_due.then_some((copy, origin)))
+    }
+
+    /// The left copy of a slot and a path, or else a free name for it.
+    async fn find_copy(
+        &self,
+        task_name: &str,
+        path: &str,
+    ) -> Result<Result<SlotCopy, String>, RuntimeError> {
+        let mut name = slot_volume_name(task_name, path);
+        loop {
+            let Some(volume) = self.inspect_named(&name).await? else {
+                return Ok(Err(name));
+            };
+            if let Some(data) = volume.directory {
+                let origin = moves::origin(&data);
+                if origin.is_some() || volume.reported.left.is_some() {
+                    return Ok(Ok(SlotCopy { name, data, origin }));
+                }
+            }
+            name.push_str("..left");
+        }
+    }
+
+    /// `None` if the daemon cannot see the engine's files.
+    async fn provide_copy(
+        &self,
+        writer: &Writer,
+        path: &str,
+    ) -> Result<Option<SlotCopy>, RuntimeError> {
+        let name = match self.find_copy(&writer.task_name, path).await? {
+            Ok(copy)
+                if copy
+                    .origin
+                    .as_ref()
+                    .is_none_or(|origin| origin.service == writer.service) =>
+            {
+                return Ok(Some(copy));
+            }
+            // The data of a database stays, although its service was removed and created again.
+            Ok(copy) if moves::is_named(&copy.data) => {
+                let data = copy.data.clone();
+                let claimed = blocking(move || moves::claim(&data)).await;
+                claimed.map_err(|error| failure(&writer.task_name, path, &error))?;
+                return Box::pin(self.provide_copy(writer, path)).await;
+            }
+            Ok(copy) => {
+                self.remove_unused(&copy.name).await?;
+                copy.name
+            }
+            Err(name) => name,
+        };
+        // The managers may record the volume of a database while a restart removes it and creates it again.
+        let key = [&writer.node, &writer.service, &name]
+            .map(String::as_str)
+            .join("\0");
+        let hash = digest(&SHA256, key.as_bytes());
+        let number = hash
+            .as_ref()
+            .first_chunk()
+            .map_or(0, |bytes| u128::from_le_bytes(*bytes));
+        let labels = BTreeMap::from([(LEFT_BY.to_owned(), writer.stack.clone())]);
+        let volume = self
+            .create_if_missing(&name, &labels, &format!("{number:032x}"))
+            .await?;
+        let Some(data) = volume.directory else {
+            return self.remove_unused(&name).await.map(|()| None);
+        };
+        Ok(Some(SlotCopy {
+            name,
+            data,
+            origin: None,
+        }))
+    }
+
+    /// A copy that stays is incomplete or outdated, and expires.
+    async fn discard_copy(&self, copy: &SlotCopy) {
+        let name = &copy.name;
+        if let Err(error) = self.remove_unused(name).await {
+            tracing::warn!(%error, volume = name, "cannot remove a copy whose data has passed to a task");
+        }
+    }
+}
+
+fn is_predecessor(task: &Task) -> impl Fn(&Writer) -> bool {
+    let name = task.name();
+    move |old| {
+        old.task_name == name
+            && old.service == task.service.as_str()
+            && old.task != task.id.as_str()
+    }
+}
+
+fn places_of_volume<'a>(writer: &'a Writer, name: &'a str) -> impl Iterator<Item = &'a Writable> {
+    let places = writer.slot_places();
+    places.filter(move |place| slot_volume_name(&writer.task_name, &place.path) == name)
+}
+
+async fn has_changed(writer: &Arc<Writer>, place: &Writable) -> Result<bool, RuntimeError> {
+    let (own, searched) = (writer.clone(), place.clone());
+    let found = blocking(move || Ok(own.has_changed(&searched))).await;
+    found.map_err(|error| failure(&writer.task_name, &place.path, &error))
+}
+
+fn origin(writer: &Writer, at: Timestamp, is_file: bool) -> Origin {
+    Origin {
+        service: writer.service.clone(),
+        task: writer.task.clone(),
+        at_ms: at.0,
+        is_file,
+    }
+}
+
+fn failure(task_name: &str, path: &str, error: &io::Error) -> RuntimeError {
+    RuntimeError::Refused(format!(
+        "cannot keep the data of task {task_name} at {path}: {error}"
+    ))
+}
