@@ -19,11 +19,6 @@ use crate::volume_names::PER_SLOT;
 /// The maximum number of empty directories in one that containers only read: each one is a mount.
 const MAX_EMPTY: usize = 200;
 
-/// Programs keep data in such files. Most other mounted files are settings or code, which they only read.
-const DATA_EXTENSIONS: [&str; 10] = [
-    "csv", "dat", "db", "json", "jsonl", "log", "rdb", "sqlite", "sqlite3", "txt",
-];
-
 /// A file or a directory below a relative path, or that path.
 #[derive(Debug, Clone)]
 pub(crate) struct Entry {
@@ -218,16 +213,15 @@ impl Local<'_> {
                  run on the node of that volume"
             ),
             None if is_copy => format!(
-                "{travels}: changes are lost when the container is replaced. Add :rw to keep them, or :ro to forbid \
-                 them"
+                "{travels}: changes pass to the next task on the same node. Add :rw to keep them in a volume, or :ro to \
+                 forbid them"
             ),
             None if entries[0].access.is_none() => return,
             None => travels,
         };
-        let extension = path.rsplit('.').next().unwrap_or_default();
         if let Some(home) = home.filter(|_| is_directory && files > 0 && !self.read_only) {
             self.remember_files(home, &text, draft);
-        } else if is_missing || (is_copy && DATA_EXTENSIONS.contains(&extension)) {
+        } else if is_missing {
             self.item.warn(text);
         } else {
             self.item.note(text);

@@ -1,7 +1,4 @@
 //! Warns about specifications that lose or damage data when a task is replaced.
-//!
-//! A registry does not say which volumes an image declares, so nodes report them with each container. The warning
-//! about them is therefore part of the verdict, and a plan has it only for an image that some task already runs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -99,40 +96,6 @@ fn overlap(spec: &ServiceSpec, config: &UpdateConfig, kind: &str) -> Option<Stri
     }
 }
 
-/// Warns about each `VOLUME` of the image that is neither at nor below a mount. Those of `tasks` that run the same
-/// image say which there are.
-#[must_use]
-pub fn unnamed_volumes<'a>(
-    spec: &ServiceSpec,
-    tasks: impl Iterator<Item = &'a Task>,
-) -> Vec<String> {
-    let Some(container) = spec.task.container().filter(|_| !spec.mode.is_job()) else {
-        return Vec::new();
-    };
-    let has_image = |task: &&Task| {
-        let other = task.spec.container();
-        other.is_some_and(|other| other.image == container.image)
-    };
-    let reports = tasks.filter(has_image);
-    let reports = reports.filter_map(|task| task.status.container.as_ref());
-    let declared = reports.flat_map(|report| &report.image_volumes);
-    let mut paths: BTreeSet<&str> = declared.map(|path| path.trim_end_matches('/')).collect();
-    paths.retain(|path| InnerVolume::at(&container.mounts, path).is_none());
-    for Mount { target, .. } in &container.mounts {
-        paths.remove(target.trim_end_matches('/'));
-    }
-    let warning = |(index, path): (usize, &str)| {
-        let path = printable(path).to_string();
-        format!(
-            "service {}: its image declares VOLUME {path}, and each new task starts with an empty volume at that \
-             path. To keep the data, {}. Copy existing data first: the new volume starts empty, too",
-            spec.name,
-            addition(spec, &path, index)
-        )
-    };
-    paths.into_iter().enumerate().map(warning).collect()
-}
-
 /// Warns about files that a new service, or a new mount, has found at the path of an image's `VOLUME`. Later tasks find the
 /// files of their predecessors. `since` is when the wait for the service began.
 pub(crate) fn found_files(state: &State, service: &Service, since: Timestamp) -> BTreeSet<String> {
@@ -192,49 +155,10 @@ fn found_at(service: &Service, container: &ContainerSpec, path: &str) -> Option<
     ))
 }
 
-/// The name of a new volume for the path at `index` among those without a mount.
-fn proposed_volume(spec: &ServiceSpec, index: usize) -> String {
-    // Replicas with one volume would all run on one node, and write to the same files.
-    let slot = match spec.mode {
-        ServiceMode::Replicated { replicas } if replicas > 1 => PER_SLOT,
-        _ => "",
-    };
-    format!("{}-{}{slot}", spec.name, suffix(spec, index))
-}
-
-/// The number keeps the name apart from those that earlier warnings have proposed.
-fn suffix(spec: &ServiceSpec, index: usize) -> String {
-    let mounts = spec.task.containers.iter().flat_map(|one| &one.mounts);
-    match mounts.count() + index {
-        0 => "data".to_owned(),
-        others => format!("data{}", others + 1),
-    }
-}
-
-/// What to add for the path at `index` among those without a mount.
-fn addition(spec: &ServiceSpec, path: &str, index: usize) -> String {
-    let stack = spec.labels.get(NAMESPACE_LABEL);
-    let short = stack.and_then(|stack| spec.name.strip_prefix(&format!("{stack}_")));
-    let key = format!("{}-{}", short.unwrap_or(&spec.name), suffix(spec, index));
-    let name = proposed_volume(spec, index);
-    if stack.is_none() {
-        return format!(
-            "run `swarmlet service update --mount-add type=volume,source={name},target={path} {}`",
-            spec.name
-        );
-    }
-    let definition = if name.ends_with(PER_SLOT) {
-        format!("{key}: {{name: \"{name}\"}}")
-    } else {
-        format!("{key}:")
-    };
-    format!("add `- {key}:{path}` to its `volumes`, and `{definition}` to the top-level `volumes`")
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::{ContainerStatus, MountKind};
+    use crate::model::MountKind;
     use crate::testing::{World, spec, volume};
 
     fn in_stack(spec: &mut ServiceSpec) {
@@ -350,52 +274,6 @@ mod tests {
         for mount in [read_only, socket, volume(""), volume("{{.Task.ID}}")] {
             assert_eq!(start_first(mount, |_| {}), None);
         }
-    }
-
-    /// The warnings for a service whose image declares `/data/db/`.
-    fn unnamed(edit: impl FnOnce(&mut ServiceSpec)) -> Vec<String> {
-        let mut spec = spec("db", 1);
-        let mut world = World::new(1);
-        world.create(1, spec.clone());
-        world.settle();
-        let mut task = world.members().remove(0);
-        task.status.container = Some(ContainerStatus {
-            image_volumes: vec!["/data/db/".to_owned()],
-            ..ContainerStatus::default()
-        });
-        edit(&mut spec);
-        unnamed_volumes(&spec, [&task, &task].into_iter())
-    }
-
-    #[test]
-    fn a_volume_of_the_image_comes_with_the_line_to_add() {
-        assert_eq!(
-            unnamed(in_stack),
-            [
-                "service shop_db: its image declares VOLUME /data/db, and each new task starts with an empty \
-                 volume at that path. To keep \
-              the data, add `- db-data:/data/db` to its `volumes`, and `db-data:` to the top-level `volumes`. Copy \
-              existing data first: the new volume starts empty, too"
-            ]
-        );
-        let several = unnamed(|spec| spec.mode = ServiceMode::Replicated { replicas: 2 });
-        let line = "--mount-add type=volume,source=db-data-{{.Task.Slot}},target=/data/db db`";
-        assert!(several[0].contains(line), "{several:?}");
-    }
-
-    #[test]
-    fn only_a_mount_at_or_above_the_path_keeps_it() {
-        let mounted = |target: &str| {
-            let mount = Mount {
-                target: target.to_owned(),
-                ..volume("data")
-            };
-            unnamed(|spec| spec.task.containers[0].mounts = vec![mount]).len()
-        };
-        let targets = ["/data/db", "/data/db/", "/data", "/data/db/wal"];
-        assert_eq!(targets.map(mounted), [0, 0, 0, 1]);
-        let other = unnamed(|spec| spec.task.containers[0].image = "other".to_owned());
-        assert_eq!(other, [""; 0]);
     }
 
     #[test]

@@ -81,7 +81,7 @@ fn a_volume_of_the_image_is_part_of_the_mount_above_it() {
         s service scale path=0; while [ -n "$(docker ps -q -f name=path)" ]; do sleep 0.2; done
         mv path/db path/real; ln -s real path/db; refused 'with a link' s service scale path=1; s service rm path
         create chosen $here --mount source=other,target=/data --mount type=volume,target=/data/db $store
-        add chosen one; s service update -q --force chosen; has chosen image
+        add chosen one; s service update -q --force chosen; has chosen 'image one'
         s node update --availability drain host1 2>said; grep 'task chosen.1 .* /data/db' said; rm -r path backup"#,
     );
 }
@@ -203,7 +203,7 @@ fn data_above_an_empty_mount_is_saved_or_discarded_on_request() {
         refused 'is empty' s service update --mount-rm /data/unused --mount-add source=db,target=/data db
         cat said; follow; has db 'image one'; add db two
         ( set +e; . ./advice ) || true; s service update -q --force db; has db 'image one two'
-        s service update -q --force --allow-data-loss cache; has cache image"#,
+        s service update -q --force --allow-data-loss cache; has cache 'image one'"#,
     );
 }
 
@@ -245,7 +245,7 @@ fn a_volume_that_had_an_empty_name_keeps_its_task_until_it_is_saved() {
     switch(&cluster, host, &new).unwrap();
     let steps = r#"noticed shop_db.1; add shop_db one; add shop_side two
         deploy 2>said; cat said; grep -q 'name of volume own is empty' said; has shop_db 'image one'
-        lost='would lose it'; refused "$lost" s service update --force shop_db
+        lost='may lose it'; refused "$lost" s service update --force shop_db
         write own other two; refused "$lost" deploy --dry-run; refused "$lost" deploy
         write named named one; refused "$lost" deploy
         write db-saved1 side-saved1 two; refused "$lost" deploy; cat said; follow; deploy

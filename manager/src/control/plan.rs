@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use tonic::Status;
 
-use swarmlet_core::data_warnings;
 use swarmlet_core::deployment;
 use swarmlet_core::difference::Difference;
 use swarmlet_core::hosts;
@@ -55,9 +54,6 @@ pub(super) async fn changes(
             if request.is_preview {
                 losses::of_preview(state, spec)?;
             }
-            // A real change gets these warnings with its verdict.
-            let unnamed = data_warnings::unnamed_volumes(spec, state.tasks());
-            warnings.extend(unnamed.iter().map(|warning| format!("{warning}\n")));
         }
         if let Change::UpdateService { spec, .. } = &change {
             if keeps_data {

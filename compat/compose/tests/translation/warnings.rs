@@ -66,7 +66,7 @@ fn a_path_gets_one_line() {
         &[": ./no.conf does not exist"],
         &[],
     );
-    check(&keys("./a.db:/a.db"), &["Add :rw"], &[]);
+    check(&keys("./a.db:/a.db"), &[], &["Add :rw"]);
     check(&keys("./src/a.conf:/a.conf"), &[], &["Add :rw"]);
 }
 

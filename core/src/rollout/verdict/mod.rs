@@ -251,9 +251,6 @@ pub(crate) fn judge_alone(state: &State, id: &ServiceId, goal: &Goal, now: Times
             .extend(crate::guards::still_open(state, service));
     }
     if report.verdict != Verdict::Open {
-        let tasks = case.tally.newest.iter().copied();
-        let unnamed = data_warnings::unnamed_volumes(&service.spec, tasks);
-        report.warnings.extend(unnamed);
         report
             .warnings
             .extend(data_warnings::found_files(state, service, goal.since));

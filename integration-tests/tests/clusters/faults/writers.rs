@@ -29,8 +29,7 @@ fn a_single_writer_is_replaced_only_when_its_host_is_gone() {
     let created = manager.swarmlet(&[&line[..], &options].concat()).unwrap();
     let said = created.stderr.clone();
     created.success().unwrap();
-    assert!(said.contains("source=db-data2,target=/journal"), "{said}");
-    assert!(!said.contains("VOLUME /data"), "{said}");
+    assert!(!said.contains("VOLUME"), "{said}");
     let plan = [
         "service",
         "update",
@@ -40,7 +39,6 @@ fn a_single_writer_is_replaced_only_when_its_host_is_gone() {
     ];
     let said = manager.swarmlet(&plan).unwrap().stderr;
     assert!(said.contains("both write to volume data"), "{said}");
-    assert!(said.contains("declares VOLUME /journal"), "{said}");
 
     let first = cluster.wait_for_task("db", "Running", "").unwrap();
     let mut hosts = cluster.hosts.iter();
