@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use swarmlet_core::local_start::{ObservedRun, SuccessorEvidence};
 use swarmlet_core::model::{
-    ContainerStatus, HealthTest, PortMode, PrimaryClaim, RestartHistory, Task, TaskPort, TaskState,
-    TaskStatus, Timestamp,
+    ContainerStatus, HealthTest, MountKind, PortMode, PrimaryClaim, RestartHistory, Task, TaskPort,
+    TaskState, TaskStatus, Timestamp, VolumeFiles,
 };
 use swarmlet_core::orchestrator::restart_in_place;
 use swarmlet_core::primary;
@@ -252,6 +252,21 @@ impl Container {
         let container = member
             .or(probed)
             .or_else(|| self.ejected.then(ContainerStatus::default));
+        // A program writes to its anonymous volumes as soon as it runs.
+        let mounts = self.task.spec.containers[0].mounts.iter();
+        let anonymous =
+            mounts.filter(|mount| mount.kind == MountKind::Volume && mount.source.is_empty());
+        let changed = Vec::from_iter(anonymous.map(|mount| mount.target.clone()));
+        let volume_files = (self.has_started && !changed.is_empty()).then(|| VolumeFiles {
+            changed,
+            ..VolumeFiles::default()
+        });
+        let container = container.or_else(|| {
+            volume_files.as_ref().map(|_| ContainerStatus {
+                listening: vec![ContainerStatus::ALL_PORTS],
+                ..ContainerStatus::default()
+            })
+        });
         TaskStatus {
             state: self.state,
             at: now,
@@ -259,6 +274,7 @@ impl Container {
             error: self.error.clone(),
             container: container.map(|container| ContainerStatus {
                 ejected: self.ejected,
+                volume_files,
                 ..container
             }),
             ports: match self.state {

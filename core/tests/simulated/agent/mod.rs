@@ -341,6 +341,8 @@ fn waits_for(next: &Task, ending: &Task) -> bool {
         paths.chain(task.volumes()).collect::<Vec<_>>()
     };
     let theirs = data(ending);
-    (next.service != ending.service || next.slot == ending.slot)
-        && data(next).iter().any(|name| theirs.contains(name))
+    let is_successor = next.service == ending.service && next.slot == ending.slot;
+    let shares_data = data(next).iter().any(|name| theirs.contains(name));
+    (is_successor && ending.desired > TaskState::Running && ending.may_have_slot_data())
+        || ((is_successor || next.service != ending.service) && shares_data)
 }

@@ -94,6 +94,16 @@ fn slow_a_database_with_a_primary_meets_many_more_faults() {
 }
 
 #[test]
+fn slot_data_meets_features_and_faults() {
+    Search::with_slot_data(0..runs(6)).check();
+}
+
+#[test]
+fn slow_slot_data_meets_many_more_features_and_faults() {
+    Search::with_slot_data(MOST_RUNS..MOST_RUNS + runs(SLOW_RUNS)).check();
+}
+
+#[test]
 fn a_careless_operator_loses_only_what_the_answers_name() {
     Search::with_careless_operator(0..runs(8)).check();
 }
@@ -300,6 +310,28 @@ impl Search {
                 search.seed,
                 number,
             )));
+        }
+        search
+    }
+
+    /// The usual scenarios, in which the servers without a named volume write to an anonymous one.
+    fn with_slot_data(numbers: Range<u64>) -> Self {
+        let mut search = Self::run(0..0);
+        for number in numbers {
+            let scenario = draw::scenario(Random::for_version(search.seed, number));
+            // Later lines about a service add to its first one.
+            let mut servers = vec!["file web ", "file worker ", "file api "];
+            let with_volume = |line: &str| {
+                let first = servers.iter().position(|start| line.starts_with(start));
+                let is_first = first.map(|index| servers.remove(index)).is_some();
+                let mount = if is_first && !line.contains("volume=") {
+                    " volume=:/scratch"
+                } else {
+                    ""
+                };
+                format!("{line}{mount}\n")
+            };
+            search.add(&String::from_iter(scenario.lines().map(with_volume)));
         }
         search
     }

@@ -8,6 +8,7 @@ mod loader;
 mod order;
 mod primary;
 mod routes;
+mod slot_data;
 mod work;
 mod writers;
 
@@ -54,6 +55,7 @@ fn watches() -> Vec<Box<dyn Watch>> {
         Box::new(primary::OperationsKnowRoles),
         Box::<routes::RoutesWait>::default(),
         Box::new(routes::GuardsHold),
+        Box::new(slot_data::DataPassesOn),
         Box::<work::DueTimes>::default(),
         Box::<work::HoldsWait>::default(),
         Box::<work::RemovedSteps>::default(),
