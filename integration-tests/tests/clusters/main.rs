@@ -44,6 +44,7 @@ mod recovery;
 mod routes;
 mod selftest;
 mod six_nodes;
+mod slot_data;
 mod slow_link;
 mod stacks;
 mod swarm;
