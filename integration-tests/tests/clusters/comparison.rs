@@ -4,6 +4,7 @@
 //! `integration-tests/comparison/README.md` describes the files. Compose runs first, while the hosts are no swarm yet.
 //! A file that fails does not stop the others, so one run reports all differences.
 
+mod sequences;
 mod verdict;
 
 use std::{
