@@ -230,7 +230,7 @@ fn nothing_kept_is_no_error_and_wiping_it_neither() {
 
 #[test]
 fn the_files_of_every_release_open_whole() {
-    for format in (1..=6).map(|number| format!("format-{number}")) {
+    for format in (1..=7).map(|number| format!("format-{number}")) {
         let dir = tempfile::tempdir().unwrap();
         let archive = format!("../integration-tests/releases/state/{format}.tar.gz");
         let mut tar = std::process::Command::new("tar");

@@ -10,8 +10,8 @@ use clap::error::ErrorKind;
 use clap::{CommandFactory, Parser};
 use serde_json::json;
 use swarmlet_core::model::{
-    Content, Deployment, DeploymentId, DeploymentState, FileId, FileKind, FileSpec, Network,
-    NetworkId, NetworkSpec, Role, Service, StoredFile, TaskState, Version,
+    Content, Deployment, DeploymentId, DeploymentState, Expiry, FileId, FileKind, FileSpec,
+    Network, NetworkId, NetworkSpec, Role, Service, StoredFile, TaskState, Version,
 };
 use swarmlet_lb::status::{Status, Traffic};
 use swarmlet_test_support::interfaces as list;
@@ -200,10 +200,7 @@ fn printed() -> Vec<(&'static str, String)> {
         ("secret inspect site", inspected_file(FileKind::Secret)),
         ("config ls --format json", file_rows(FileKind::Config)),
         ("config inspect page", inspected_file(FileKind::Config)),
-        (
-            "stack ls --format json",
-            rows(&[StackRow::new("shop".to_owned(), 1, Some(&deployment()))]),
-        ),
+        ("stack ls --format json", rows(&[preview()])),
         (
             "lb status --format json",
             output::balancers_json(&[balancer()]).unwrap(),
@@ -254,6 +251,17 @@ fn file(kind: FileKind) -> StoredFile {
             is_template: kind == FileKind::Config,
         },
     }
+}
+
+fn preview() -> StackRow {
+    let expiry = Expiry {
+        lifetime: Duration::from_secs(60),
+        remaining: Duration::from_secs(60),
+        counted_at: NOW,
+        renewed: Version(1),
+        is_suspended: false,
+    };
+    StackRow::new("shop".to_owned(), 1, Some(&deployment())).expiring(Some(expiry), NOW)
 }
 
 fn deployment() -> Deployment {

@@ -11,7 +11,7 @@ use anyhow::{Result, ensure};
 use crate::reachable;
 
 /// Commit and version of the last release.
-pub const LAST_RELEASE: (&str, &str) = ("8686c72b", "0.5.0");
+pub const LAST_RELEASE: (&str, &str) = ("c631b312", "0.6.0");
 
 const CRATE: &str = env!("CARGO_MANIFEST_DIR");
 

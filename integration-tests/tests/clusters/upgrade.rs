@@ -23,6 +23,8 @@ pub(crate) const FORMAT_3: &str = "a314a1f3";
 pub(crate) const FORMAT_4: &str = "7d2f6e97";
 /// Version 0.4.0.
 pub(crate) const FORMAT_5: &str = "5e13478f";
+/// Version 0.5.0.
+const FORMAT_6: &str = "8686c72b";
 
 /// Flags of `service create` that version 0.1.0 does not know.
 const NEW_FEATURE: &str = "--check-http /health --check-host example.com -p 83:80";
@@ -148,7 +150,12 @@ fn check(commit: &str, story: fn(&Cluster, &Path, &Path) -> Result<()>) {
 
 #[test]
 fn hosts_of_the_last_release_are_upgraded_one_by_one_under_load() {
-    check(LAST_RELEASE.0, stack::from_format_6);
+    check(LAST_RELEASE.0, stack::from_format_7);
+}
+
+#[test]
+fn hosts_of_format_6_are_upgraded_one_by_one_under_load() {
+    check(FORMAT_6, stack::from_format_6);
 }
 
 #[test]

@@ -120,6 +120,23 @@ pub(super) fn from_format_6(cluster: &Cluster, old: &Path, new: &Path) -> Result
     Ok(())
 }
 
+/// Adds a preview, which version 0.6.0 brought. It keeps its task, and is still removed with its volume.
+pub(super) fn from_format_7(cluster: &Cluster, old: &Path, new: &Path) -> Result<()> {
+    let first = &cluster.hosts[0];
+    let file = first.namespace().directory().join("preview.yaml");
+    fs::write(
+        &file,
+        "services: {web: {image: whoami, volumes: ['data:/data']}}\nvolumes: {data: }",
+    )?;
+    let deploy = format!("stack deploy --expires 1h -c {} pr", file.display());
+    run(first, old, &deploy)?;
+    from_format_6(cluster, old, new)?;
+    assert!(!run(first, new, &deploy)?.contains("updated"));
+    run(first, new, "stack rm --yes --volumes pr")?;
+    assert!(!run(first, new, "volume ls --copies")?.contains("pr_data"));
+    Ok(())
+}
+
 fn check_format_4(cluster: &Cluster, new: &Path) -> Result<()> {
     for host in cluster.hosts.iter() {
         for (user, status) in [("ann:public", "200"), ("ann:wrong", "401")] {

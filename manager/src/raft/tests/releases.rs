@@ -26,8 +26,6 @@ const NOT_RECORDED: &[&str] = &[
     // No program proposes it.
     "KeepTask",
     // No release has it yet.
-    "StepStack",
-    // No release has it yet.
     "NameVolume",
     // These need managers of two versions.
     "RaiseSchema",
@@ -169,13 +167,13 @@ fn the_backups_have_every_kind_of_object() {
     // `version` until `record-objects` has recorded its release.
     macro_rules! check {
         ($($kind:ident)+) => {
-            let v1::Snapshot { version: _, time_ms: _, stacks: _, $($kind),+ } = all;
+            let v1::Snapshot { version: _, time_ms: _, $($kind),+ } = all;
             $(assert!(!$kind.as_slice().is_empty(), "no {}", stringify!($kind));)+
         };
     }
     check!(
         cluster leader nodes networks files images blobs volumes node_volumes operations services tasks specs
-        notifier backup_schedule acme_account certificates deployments staged
+        notifier backup_schedule acme_account certificates deployments staged stacks
     );
 }
 
@@ -259,6 +257,22 @@ fn the_fields_of_schema_5_are_recorded() {
         let history = replay(&dir.path().join("log/host1"));
         let mut earlier = history.states.values().flat_map(State::services);
         assert!(earlier.any(|service| service.is_retained));
+    }
+}
+
+#[test]
+fn the_fields_of_schema_6_are_recorded() {
+    for dir in recorded::objects_since(7) {
+        let state = saved_state(dir.path());
+        let preview = state
+            .stacks()
+            .find(|stack| stack.name == "preview")
+            .unwrap();
+        assert!(preview.expiry.is_some() && !preview.volumes.is_empty());
+        let mut builds = state.images().flat_map(|image| &image.built_by);
+        assert!(builds.any(|build| build.is_preview));
+        assert!(state.volumes().any(|volume| volume.filled_at.is_some()));
+        assert_eq!(state.service_named("crashed").unwrap().restarts.total, 1);
     }
 }
 

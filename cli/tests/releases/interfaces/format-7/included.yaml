@@ -1,0 +1,3 @@
+# What every-key.yaml includes and extends.
+services:
+  base: {image: base, labels: {from: base}}
