@@ -167,6 +167,8 @@ pub struct DockerRuntime {
     nano_cpus: Arc<AtomicU64>,
     /// As last reported; `None` without `userns-remap`.
     remapped_root: Arc<std::sync::Mutex<Option<RemappedRoot>>>,
+    /// The engine's `data-root`, as last reported.
+    data_root: Arc<std::sync::Mutex<Option<PathBuf>>>,
     /// The directory of the Docker configuration with this node's own registry credentials.
     docker_config: Option<PathBuf>,
     ecr: Arc<swarmlet_aws::ecr::Passwords>,
@@ -211,6 +213,7 @@ impl DockerRuntime {
             networks: Arc::default(),
             nano_cpus: Arc::default(),
             remapped_root: Arc::default(),
+            data_root: Arc::default(),
             docker_config: registry::config_dir(),
             ecr: Arc::default(),
         })
@@ -220,6 +223,11 @@ impl DockerRuntime {
         let client = self.client(CALL_DEADLINE)?;
         let info = self.call(CALL_DEADLINE, client.info()).await?.value()?;
         let storage = storage::directories(&info);
+        *self
+            .data_root
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner) =
+            info.docker_root_dir.as_ref().map(PathBuf::from);
         *self
             .remapped_root
             .lock()

@@ -10,7 +10,10 @@
 //! 3. Otherwise empty: the daemon cannot see that directory, or its file system has no birth times.
 
 use std::collections::{BTreeMap, HashMap};
+use std::fs::File;
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
+use std::sync::PoisonError;
 
 use bollard::models::{
     ContainerSummary, ContainerSummaryStateEnum as Phase, Volume, VolumeCreateRequest,
@@ -37,6 +40,7 @@ impl DockerRuntime {
         let client = self.client(CALL_DEADLINE)?;
         let call = client.list_volumes(None::<ListVolumesOptions>);
         let answer = self.call(CALL_DEADLINE, call).await?.value()?;
+        self.sync_list().await?;
         let mut found = answer.volumes.unwrap_or_default();
         found.retain(|volume| !is_anonymous(&volume.name));
         found.sort_by(|one, other| one.name.cmp(&other.name));
@@ -44,6 +48,32 @@ impl DockerRuntime {
             volumes: off_thread(move || found.into_iter().map(describe).collect()).await?,
             is_partial: answer.warnings.is_some_and(|all| !all.is_empty()),
         })
+    }
+
+    /// Makes the last list survive a power cut. The engine finds its volumes by their directories, and syncs none of them.
+    /// A removal counts as done once a list lacks the volume, so this also covers one that has outlasted its call or the daemon.
+    async fn sync_list(&self) -> Result<(), RuntimeError> {
+        let data_root = || {
+            self.data_root
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner)
+                .clone()
+        };
+        if data_root().is_none() {
+            self.describe_engine().await?;
+        }
+        let Some(root) = data_root().filter(|_| self.is_local()) else {
+            return Ok(());
+        };
+        // A daemon that cannot see the engine's files cannot sync them either.
+        let sync = move || File::open(root.join("volumes")).map_or(Ok(()), |it| it.sync_all());
+        match off_thread(sync).await? {
+            // Some file systems cannot sync a directory.
+            Err(error) if error.kind() != ErrorKind::InvalidInput => Err(RuntimeError::Refused(
+                format!("cannot write the list of volumes to the disk: {error}"),
+            )),
+            _ => Ok(()),
+        }
     }
 
     pub(super) async fn inspect_named(
