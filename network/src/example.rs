@@ -29,6 +29,7 @@ pub(crate) fn table(node: &str) -> Table {
             outlier_detection: false,
             stack: String::new(),
             uses_starting: false,
+            has_private_names: false,
             primary: None,
             weights: [].into(),
             ports: vec![port],

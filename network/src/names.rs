@@ -15,6 +15,9 @@
 //! | `tasks.SERVICE` with a primary, while no task is ready | those that await their health, then the unhealthy ones |
 //! | a service without an address, a host name | the ready tasks; for peers, then those that await their health |
 //!
+//! Other stacks find a service with [private names](Service::has_private_names) only by its name, and its tasks only as
+//! `STACK-SERVICE-SLOT`.
+//!
 //! A peer is a task of the same service, or one that awaits its health. If a row has no task, it means the tasks that are
 //! closest to serving. A task without an [`Identity`](crate::table::Identity) has no host names, awaits nothing, and
 //! has no preference for its stack or for itself. The network of its question comes first.
@@ -127,7 +130,11 @@ impl Asker<'_> {
         let readings = self.readings(of_tasks.unwrap_or(name));
         readings.iter().find_map(|reading| {
             let named = self.index.named(reading.network, reading.name);
-            let services: Vec<_> = named.filter(|service| is_in(service, stack)).collect();
+            let services = Vec::from_iter(named.filter(|service| {
+                is_in(service, stack)
+                    && (self.knows_all_names(service)
+                        || service.name.eq_ignore_ascii_case(reading.name))
+            }));
             if services.is_empty() {
                 return None;
             }
@@ -167,7 +174,10 @@ impl Asker<'_> {
     fn find_hosts(&self, name: &str, stack: Option<&str>) -> Option<Groups> {
         self.readings(name).iter().find_map(|reading| {
             let hosts = self.index.hosts(reading.network, reading.name);
-            let hosts = hosts.filter(|(service, _)| is_in(service, stack));
+            let hosts = hosts.filter(|(service, task)| {
+                is_in(service, stack)
+                    && (self.knows_all_names(service) || is_full_name(service, task, reading.name))
+            });
             let (services, tasks): (Vec<&Service>, Vec<&Task>) = hosts.unzip();
             if tasks.is_empty() {
                 return None;
@@ -215,6 +225,10 @@ impl Asker<'_> {
         Some(vec![ready, starting])
     }
 
+    fn knows_all_names(&self, service: &Service) -> bool {
+        !service.has_private_names || service.stack == self.service.stack
+    }
+
     fn is_peer_of(&self, service: &Service) -> bool {
         service.name == self.service.name || self.task.awaits_health()
     }
@@ -243,6 +257,16 @@ impl Asker<'_> {
 /// Whether the service is in the stack; `None` stands for all.
 fn is_in(service: &Service, stack: Option<&str>) -> bool {
     stack.is_none_or(|stack| service.stack == stack)
+}
+
+fn is_full_name(service: &Service, task: &Task, name: &str) -> bool {
+    let stack = &service.stack;
+    let short = service.name.strip_prefix(&format!("{stack}_"));
+    short
+        .zip(task.identity.as_ref())
+        .is_some_and(|(short, identity)| {
+            name.eq_ignore_ascii_case(&format!("{stack}-{short}-{}", identity.slot))
+        })
 }
 
 /// The addresses of the tasks that are closest to serving, and of the others that await their health.

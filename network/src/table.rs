@@ -102,6 +102,9 @@ pub struct Service {
     /// More names, which are valid in this network only.
     #[serde(default)]
     pub aliases: Vec<String>,
+    /// Whether only its own stack finds it by its aliases, and by host names other than `STACK-SERVICE-SLOT`.
+    #[serde(default)]
+    pub has_private_names: bool,
     /// The address behind which the relay balances; `None` if the name resolves to the tasks.
     pub address: Option<Ipv4Addr>,
     /// How the relay chooses a task for each connection to the service's address.

@@ -89,6 +89,9 @@ pub(super) async fn deploy(
     if preview.renames_builds {
         super::image::stack::rename_builds(&mut stack, args, client).await?;
     }
+    if preview.expires() {
+        stack.rename_hosts();
+    }
     let built_by = own.began_at.map(|began_at| StackBuild {
         stack: stack.name.clone(),
         began_at,

@@ -1,11 +1,14 @@
 //! The networks of a service, and its names in them.
 
-use swarmlet_core::model::{Attachment, EngineNetwork};
+use swarmlet_core::model::{Attachment, EngineNetwork, is_host_name};
 
 use crate::definitions::{DEFAULT_NETWORK, Definition, Kind};
 use crate::item::Item;
 use crate::service::Draft;
 use crate::sidecars;
+
+/// The limit of a label in DNS. Linux allows one more byte.
+const MAX_HOSTNAME_BYTES: usize = 63;
 
 const KEYS: [&str; 8] = [
     "aliases",
@@ -120,4 +123,58 @@ fn attach_to(
         network: network.name.clone(),
         aliases: names,
     });
+}
+
+impl crate::Stack {
+    /// Puts the stack's name before the host names of services in external networks, and keeps the old names as aliases.
+    /// The engine's own resolver gives a host name to every container of the network, but only a preview knows its aliases.
+    pub fn rename_hosts(&mut self) {
+        let prefix = format!("{}-", self.name);
+        for service in &mut self.services {
+            let task = &mut *service.spec.task;
+            let is_shared = task.networks.iter().any(|joined| {
+                joined.is_in_cluster() && self.networks.iter().all(|own| own.name != joined.network)
+            });
+            let hostname = &mut task.containers[0].settings.hostname;
+            // An alias cannot have placeholders.
+            let is_renamed =
+                |old: &mut String| is_shared && is_host_name(old) && !old.starts_with(&prefix);
+            let Some(old) = hostname.take_if(is_renamed) else {
+                continue;
+            };
+            *hostname =
+                Some(format!("{prefix}{old}")).filter(|new| new.len() <= MAX_HOSTNAME_BYTES);
+            for joined in &mut task.networks {
+                if !joined.aliases.contains(&old) {
+                    joined.aliases.push(old.clone());
+                }
+            }
+            service.spec.normalize();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_preview_has_its_own_host_names_in_external_networks() {
+        let text = "services: {db: {image: db, hostname: pg}, web: {image: web, hostname: site, networks: [edge]}}\n\
+                    networks: {edge: {external: true}}";
+        let source = crate::Source {
+            directory: "/pr".into(),
+            ..crate::Source::default()
+        };
+        let read = |path: &std::path::Path| match path.to_str() {
+            Some("/pr/compose.yaml") => Ok(text.as_bytes().to_vec().into()),
+            _ => Err(std::io::ErrorKind::NotFound.into()),
+        };
+        let mut stack = crate::stack(&source, &read).unwrap();
+        stack.rename_hosts();
+        let names = stack.services.iter().map(|service| {
+            let task = &service.spec.task;
+            let hostname = task.containers[0].settings.hostname.as_deref().unwrap();
+            format!("{hostname}: {}", task.networks[0].aliases.join(" "))
+        });
+        assert_eq!(Vec::from_iter(names), ["pg: db", "pr-site: web site"]);
+    }
 }

@@ -199,7 +199,7 @@ pub use text::{cut, printable, printable_lines};
 pub use time::{Timestamp, Version};
 pub use tls::PortTls;
 pub use update::{Bounds, UpdateState, UpdateStatus};
-pub use validate::MAX_SPEC_BYTES;
+pub use validate::{MAX_SPEC_BYTES, is_host_name};
 pub use variable::{VariablePart, escape_braces, secrets_in, variable};
 pub use volume::{IncompleteData, Volume};
 pub use volume_files::VolumeFiles;

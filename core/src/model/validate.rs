@@ -212,7 +212,9 @@ fn attachments(networks: &[Attachment]) -> Result<(), InvalidSpec> {
     Ok(())
 }
 
-fn is_host_name(name: &str) -> bool {
+/// Whether a name can be an alias in a network.
+#[must_use]
+pub fn is_host_name(name: &str) -> bool {
     name.len() <= MAX_HOST_NAME && name.split('.').all(is_label)
 }
 

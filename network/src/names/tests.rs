@@ -86,6 +86,39 @@ fn an_alias_can_be_shared() {
 }
 
 #[test]
+fn other_stacks_find_a_service_with_private_names_only_by_its_full_names() {
+    let mut table = table();
+    let db = &mut table.networks[0].services[0];
+    (db.name, db.stack) = ("pr_db".to_owned(), "pr".to_owned());
+    (db.aliases, db.has_private_names) = (vec!["db".to_owned()], true);
+    db.tasks[0].identity = Some(crate::table::Identity {
+        slot: 1,
+        host_names: vec!["postgres".to_owned(), "pr-db-1".to_owned()],
+        awaits_health: false,
+    });
+    let all = "10.208.0.31 10.208.0.32";
+    for (name, for_others, for_own_stack) in [
+        ("db.", "elsewhere", "10.208.0.10"),
+        ("db.net208.", "elsewhere", "10.208.0.10"),
+        ("tasks.db.", "elsewhere", all),
+        ("postgres.", "elsewhere", "10.208.0.31"),
+        ("PR_db.", "10.208.0.10", "10.208.0.10"),
+        ("tasks.pr_db.net208.", all, all),
+        ("pr-db-1.", "10.208.0.31", "10.208.0.31"),
+        ("31.0.208.10.in-addr.arpa.", "pr-db-1", "postgres"),
+    ] {
+        for (stack, expected) in [
+            ("", for_others),
+            ("shop", for_others),
+            ("pr", for_own_stack),
+        ] {
+            table.networks[0].services[1].stack = stack.to_owned();
+            check(&table, WEB, name, expected);
+        }
+    }
+}
+
+#[test]
 fn without_a_service_address_the_name_means_the_tasks() {
     let mut table = table();
     table.networks[0].services[0].address = None;

@@ -112,6 +112,7 @@ fn table() -> Table {
         outlier_detection: false,
         stack: String::new(),
         uses_starting: false,
+        has_private_names: false,
         primary: None,
         weights: [].into(),
         ports: vec![PORT],

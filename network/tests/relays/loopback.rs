@@ -200,6 +200,7 @@ fn table(subnet: u8, port: u16, nodes: &[Node; 2]) -> Table {
         outlier_detection: false,
         stack: String::new(),
         uses_starting: false,
+        has_private_names: false,
         primary: None,
         weights: [].into(),
         ports: vec![port],

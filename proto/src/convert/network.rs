@@ -84,6 +84,7 @@ record!(NetworkService {
     name,
     stack,
     aliases,
+    has_private_names,
     address,
     policy,
     prefer_local,

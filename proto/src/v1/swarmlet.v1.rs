@@ -4105,6 +4105,9 @@ pub struct NetworkService {
     /// Empty: the service is in no stack.
     #[prost(string, tag = "190")]
     pub stack: ::prost::alloc::string::String,
+    /// Only its own stack finds it by its aliases and host names.
+    #[prost(bool, tag = "191")]
+    pub has_private_names: bool,
     #[prost(bool, tag = "60")]
     pub outlier_detection: bool,
     #[prost(message, optional, tag = "600")]

@@ -1,7 +1,7 @@
 //! Compares the networks of the files with those of the cluster.
 
 use anyhow::{Result, bail};
-use swarmlet_core::model::{Forward, NetworkSpec};
+use swarmlet_core::model::{Forward, NAMESPACE_LABEL, NetworkSpec};
 
 use crate::commands::network::unencrypted;
 
@@ -14,13 +14,21 @@ pub(super) struct Compared {
 }
 
 /// # Errors
-/// A network exists with a setting that cannot change.
+/// A network belongs to another stack, or exists with a setting that cannot change.
 pub(super) fn compare(wanted: &[NetworkSpec], existing: &[&NetworkSpec]) -> Result<Compared> {
     let mut compared = Compared::default();
     for spec in wanted {
         let name = &spec.name;
         let old = existing.iter().copied().find(|one| one.name == *name);
         let new = old.unwrap_or(spec).with_forward(spec.forward);
+        let owner = new.labels.get(NAMESPACE_LABEL);
+        if owner != spec.labels.get(NAMESPACE_LABEL) {
+            let owner = owner.map_or("no stack".to_owned(), |stack| format!("stack {stack}"));
+            bail!(
+                "network {name} already exists, and belongs to {owner}: to give this stack its own network, put \
+                 ${{COMPOSE_PROJECT_NAME}} into the network's `name`; to join the existing one, declare it `external: true`"
+            );
+        }
         if !new.satisfies(spec) {
             bail!(
                 "network {name} already exists with different settings: rename it in the Compose file; to remove it \
@@ -95,6 +103,18 @@ mod tests {
             &[back(Kernel, None)],
             &["a different MTU", "not encrypted"],
         );
+    }
+
+    #[test]
+    fn no_advice_removes_the_network_of_others() {
+        let of = |stack: &str| NetworkSpec {
+            labels: [(NAMESPACE_LABEL.to_owned(), stack.to_owned())].into(),
+            ..back(Proxy, None)
+        };
+        for (old, owner) in [(of("shop"), "stack shop"), (back(Proxy, None), "no stack")] {
+            let error = compare(&[of("pr")], &[&old]).unwrap_err().to_string();
+            assert!(error.contains(owner) && !error.contains("network rm"));
+        }
     }
 
     #[test]

@@ -7,7 +7,7 @@ use super::identity::{self, TaskIdentity};
 use super::{serving_nodes, split, successor, task_node};
 use crate::model::{
     Cidr, Forward, LbPolicy, NAMESPACE_LABEL, Network, NetworkId, NodeId, NodeState, Service,
-    ServiceId, Task, TaskId, TaskState,
+    ServiceId, StackPhase, Task, TaskId, TaskState, is_of,
 };
 use crate::primary::{self, PrimaryRoute};
 use crate::removal_order;
@@ -50,6 +50,8 @@ pub struct NetworkService {
     pub stack: String,
     /// Further names in this network.
     pub aliases: Vec<String>,
+    /// Whether only its own stack finds it by its aliases and host names. Others need its full names.
+    pub has_private_names: bool,
     /// The address behind which connections are balanced. `None` if the name resolves to the tasks.
     pub address: Option<Ipv4Addr>,
     /// How connections are balanced.
@@ -165,6 +167,7 @@ fn in_network(state: &State, network: &Network, service: &Service) -> Option<Net
         name: service.spec.name.clone(),
         stack: stack_of(service).to_owned(),
         aliases: attachment.map_or_else(Vec::new, |(_, aliases)| aliases.to_vec()),
+        has_private_names: has_private_names(state, network, service),
         address: address.map(|own| own.address),
         policy: service.spec.lb.policy(),
         prefer_local: service.spec.lb.prefer_local(),
@@ -173,6 +176,22 @@ fn in_network(state: &State, network: &Network, service: &Service) -> Option<Net
         primary,
         tasks,
     })
+}
+
+/// A preview has the same short names as production, and would get a part of its requests. Its own services still need
+/// these names, or they would find production's database.
+fn has_private_names(state: &State, network: &Network, service: &Service) -> bool {
+    let stack = stack_of(service);
+    // A plain removal ends the expiry while the tasks still run.
+    let removed = state.stack_named(stack, StackPhase::Removed);
+    let is_preview = state.is_in_preview(service)
+        || (service.removing && removed.is_some_and(|stack| stack.began_as_preview));
+    let is_of_other_stack = |other: &Service| {
+        let mut attachments = other.spec.task.attachments();
+        !["", stack].contains(&stack_of(other))
+            && attachments.any(|(name, _)| name == network.spec.name)
+    };
+    is_preview && (!is_of(&network.spec.labels, stack) || state.services().any(is_of_other_stack))
 }
 
 fn stack_of(service: &Service) -> &str {

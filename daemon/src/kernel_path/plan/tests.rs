@@ -76,6 +76,7 @@ fn network(words: &str) -> table::Network {
             outlier_detection: false,
             ports: vec![8080],
             uses_starting: false,
+            has_private_names: false,
             primary: None,
             weights: [].into(),
             tasks: tasks(words).collect(),

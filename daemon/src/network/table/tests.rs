@@ -62,6 +62,7 @@ fn networks(tasks: Vec<NetworkTask>, own: Vec<(TaskId, OwnTask)>) -> NodeNetwork
         policy: LbPolicy::LeastConn,
         prefer_local: true,
         outlier_detection: false,
+        has_private_names: false,
         expects_endpoint: None,
         primary: None,
         tasks,

@@ -138,7 +138,7 @@ pub(super) fn network_tables() -> impl Strategy<Value = Vec<NetworkTable>> {
         (text(), text()),
         vec(text(), 0..3),
         option::of(any::<Ipv4Addr>()),
-        (lb_policy(), any::<[bool; 2]>(), any::<Option<bool>>()),
+        (lb_policy(), any::<[bool; 3]>(), any::<Option<bool>>()),
         option::of(primary::route()),
         vec(task, 0..3),
     )
@@ -148,7 +148,7 @@ pub(super) fn network_tables() -> impl Strategy<Value = Vec<NetworkTable>> {
                 (name, stack),
                 aliases,
                 address,
-                (policy, [prefer_local, outlier_detection], expects_endpoint),
+                (policy, [prefer_local, outlier_detection, has_private_names], expects_endpoint),
                 primary,
                 tasks,
             )| {
@@ -157,6 +157,7 @@ pub(super) fn network_tables() -> impl Strategy<Value = Vec<NetworkTable>> {
                     name,
                     stack,
                     aliases,
+                    has_private_names,
                     address,
                     policy,
                     prefer_local,
