@@ -11,6 +11,7 @@
 //! | request | refused if | losses |
 //! |---|---|---|
 //! | a service is created, changed or rolled back | it discards an anonymous volume, or writes to the database of another stack | that data; two writers |
+//! | … in a preview, or beside one | the preview would write to files or a device that another service uses | |
 //! | a service is rebalanced | it discards an anonymous volume | |
 //! | services are removed | | their anonymous volumes |
 //! | a stack is removed with its volumes | | the volumes that it has created |
@@ -29,6 +30,7 @@
 
 mod backups;
 mod nodes;
+mod previews;
 mod restores;
 mod stack_removal;
 pub(crate) mod stacks;
@@ -136,7 +138,7 @@ pub struct Refusal {
 pub enum RefusalKind {
     /// The data of an anonymous volume would be discarded.
     AnonymousData,
-    /// A stack would write to the database of another one.
+    /// A stack would write to the database of another one, or a preview to what another service uses.
     SecondWriter,
     /// Several nodes have the name.
     AmbiguousNode,
@@ -163,8 +165,13 @@ pub fn assess(state: &State, request: Request<'_>) -> Result<Vec<Loss>, Refusal>
             new_files,
             allows_data_loss,
         } => put_service(state, spec, new_files, allows_data_loss),
-        Request::EditService(spec) => stacks::assess_edit(state, spec),
-        Request::PutInPreview(spec) => stacks::check_preview(state, spec).map(|()| Vec::new()),
+        Request::EditService(spec) => {
+            previews::check(state, spec, previews::Origin::Flags)?;
+            stacks::assess_edit(state, spec)
+        }
+        Request::PutInPreview(spec) => {
+            previews::check(state, spec, previews::Origin::Preview).map(|()| Vec::new())
+        }
         Request::Rebalance(service) => {
             let refusal = anonymous_data::hinders_rebalance(state, service);
             let moves = |_: &String| crate::rebalance::start(state, &service.id).is_some();
@@ -228,6 +235,7 @@ fn put_service(
     new_files: &[String],
     allows_data_loss: bool,
 ) -> Result<Vec<Loss>, Refusal> {
+    previews::check(state, spec, previews::Origin::Other)?;
     let mut losses = stacks::assess(state, spec)?;
     if let Some(service) = state
         .service_named(&spec.name)

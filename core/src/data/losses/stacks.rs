@@ -6,7 +6,7 @@
 //! | the other service | this stack claims the files | this service does not |
 //! |---|---|---|
 //! | is a database of another stack | refused; a warning and a finding if it runs so already | a warning if it is a database, too |
-//! | is of another stack that claims them | a warning, for a volume; refused for a preview | |
+//! | is of another stack that claims them | a warning, for a volume | |
 //! | is a database without a stack | a warning if it is a database, too | the same |
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,7 +20,7 @@ use crate::rules::constraint::all_hold;
 use crate::state::State;
 
 /// The first slots show a conflict as well as all of them.
-const MAX_SLOTS: u32 = 16;
+pub(super) const MAX_SLOTS: u32 = 16;
 
 /// Files that mounts of different services can have in common.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -68,47 +68,6 @@ pub(super) fn assess_edit(state: &State, spec: &ServiceSpec) -> Result<Vec<Loss>
             && !before.contains(&(storage.clone(), writer.database.is_some()))
     });
     assess_writers(state, &added)
-}
-
-/// A preview runs code and migrations that nobody has accepted yet, and its pipeline reads no warning.
-pub(super) fn check_preview(state: &State, spec: &ServiceSpec) -> Result<(), Refusal> {
-    let all = all_writers(state);
-    let mut claims = writers(spec)
-        .into_iter()
-        .filter(|(_, writer)| writer.is_claim);
-    let refusal = claims.find_map(|(storage, writer)| {
-        let is_own_name = match &storage {
-            Storage::Volume(name) => name.starts_with(&format!("{}_", writer.stack)),
-            Storage::Export(..) => false,
-            Storage::Path(_) => return None,
-        };
-        let others = all.get(&storage).map_or(&[][..], Vec::as_slice);
-        let other = others.iter().find(|other| {
-            (other.is_claim || !is_own_name) && conflicts(state, &storage, &writer, other)
-        });
-        let what = match (other, &storage) {
-            (Some(other), _) => describe(&writer, other),
-            // Its stack may have been removed only for a while.
-            (None, Storage::Volume(name))
-                if !is_own_name
-                    && others.is_empty()
-                    && state.volume(name).is_some()
-                    && !state.is_volume_of_preview(name) =>
-            {
-                format!(
-                    "service {} writes to the existing volume {}",
-                    spec.name,
-                    printable(name)
-                )
-            }
-            _ => return None,
-        };
-        Some(format!(
-            "{what}, but a preview must have its own data: {}",
-            remedy(&storage)
-        ))
-    });
-    RefusalKind::SecondWriter.refuse(refusal)
 }
 
 fn assess_writers(state: &State, own: &[(Storage, Writer<'_>)]) -> Result<Vec<Loss>, Refusal> {
@@ -201,7 +160,7 @@ fn conflicts(state: &State, storage: &Storage, writer: &Writer<'_>, other: &Writ
 }
 
 /// The nodes that the constraints of a service allow.
-fn nodes<'a>(state: &'a State, spec: &ServiceSpec) -> BTreeSet<&'a NodeId> {
+pub(super) fn nodes<'a>(state: &'a State, spec: &ServiceSpec) -> BTreeSet<&'a NodeId> {
     state
         .nodes()
         .filter(|node| all_hold(node, &spec.task))
@@ -247,13 +206,19 @@ fn remedy(storage: &Storage) -> &'static str {
     }
 }
 
-/// Includes the specifications that wait for their turn in a deployment, and those to which an update may roll back.
 fn all_writers(state: &State) -> BTreeMap<Storage, Vec<Writer<'_>>> {
     let mut all = BTreeMap::<_, Vec<_>>::new();
-    for service in state
-        .services()
-        .filter(|service| !service.removing && service.spec.one_off.is_none())
-    {
+    for (storage, writer) in possible_specs(state).flat_map(writers) {
+        all.entry(storage).or_default().push(writer);
+    }
+    all
+}
+
+/// Includes the specifications that wait for their turn in a deployment, and those to which an update may roll back.
+pub(super) fn possible_specs(state: &State) -> impl Iterator<Item = &ServiceSpec> {
+    let services = state.services();
+    let services = services.filter(|service| !service.removing && service.spec.one_off.is_none());
+    services.flat_map(|service| {
         let gate = service.gate.as_ref().filter(|gate| !gate.is_closed);
         let waiting =
             gate.zip(service.spec.labels.get(NAMESPACE_LABEL))
@@ -269,12 +234,8 @@ fn all_writers(state: &State) -> BTreeMap<Storage, Vec<Writer<'_>>> {
             .is_some_and(UpdateStatus::is_paused);
         let previous = service.previous_spec.as_deref();
         let previous = previous.filter(|_| service.is_updating() || is_paused);
-        let specs = [&service.spec].into_iter().chain(waiting).chain(previous);
-        for (storage, writer) in specs.flat_map(writers) {
-            all.entry(storage).or_default().push(writer);
-        }
-    }
-    all
+        [&service.spec].into_iter().chain(waiting).chain(previous)
+    })
 }
 
 fn writers(spec: &ServiceSpec) -> Vec<(Storage, Writer<'_>)> {
@@ -317,22 +278,7 @@ fn writers(spec: &ServiceSpec) -> Vec<(Storage, Writer<'_>)> {
 
 /// `None` if only this service can have the files.
 fn storages(spec: &ServiceSpec, mount: &Mount, slot: u32) -> Option<Vec<Storage>> {
-    let expand = |text: &str| -> Option<String> {
-        let parts = template(text.trim_end_matches('/'))
-            .ok()?
-            .into_iter()
-            .map(|part| match part {
-                Part::Text(text) => Some(text.into_owned()),
-                Part::Placeholder(Placeholder::ServiceName) => Some(spec.name.clone()),
-                Part::Placeholder(Placeholder::TaskSlot) => Some(slot.to_string()),
-                Part::Placeholder(node @ (Placeholder::NodeHostname | Placeholder::NodeId)) => {
-                    Some(format!("{node:?}"))
-                }
-                Part::Placeholder(_) => None,
-                Part::Property(property) => Some(property.value(&spec.labels, "")),
-            });
-        parts.collect()
-    };
+    let expand = |text: &str| expand(spec, text, slot);
     if mount.kind == MountKind::Bind {
         return Some(vec![Storage::Path(expand(&mount.source)?)]);
     }
@@ -361,4 +307,22 @@ fn storages(spec: &ServiceSpec, mount: &Mount, slot: u32) -> Option<Vec<Storage>
             .chain(device)
             .collect(),
     )
+}
+
+/// Replaces the placeholders in a name or a path. `None` if it is unique to a task or to this service.
+pub(super) fn expand(spec: &ServiceSpec, text: &str, slot: u32) -> Option<String> {
+    let parts = template(text.trim_end_matches('/'))
+        .ok()?
+        .into_iter()
+        .map(|part| match part {
+            Part::Text(text) => Some(text.into_owned()),
+            Part::Placeholder(Placeholder::ServiceName) => Some(spec.name.clone()),
+            Part::Placeholder(Placeholder::TaskSlot) => Some(slot.to_string()),
+            Part::Placeholder(node @ (Placeholder::NodeHostname | Placeholder::NodeId)) => {
+                Some(format!("{node:?}"))
+            }
+            Part::Placeholder(_) => None,
+            Part::Property(property) => Some(property.value(&spec.labels, "")),
+        });
+    parts.collect()
 }

@@ -1,4 +1,5 @@
 mod cluster;
+mod isolation;
 mod operations_in_progress;
 
 use std::collections::BTreeMap;
