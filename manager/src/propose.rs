@@ -6,6 +6,7 @@ use swarmlet_core::apply::{Rejection, RejectionKind};
 use swarmlet_core::changed::Changed;
 use swarmlet_core::command::Command;
 use swarmlet_core::decision::Decision;
+use swarmlet_core::disk_space;
 use swarmlet_core::model::Version;
 
 use crate::raft::{ProposeError, Raft};
@@ -65,13 +66,14 @@ pub(crate) async fn one(raft: &Raft, command: Command) -> Result<Effect, Refused
 /// Proposes commands in order, split into as many proposals as necessary. Returns the result of each command.
 ///
 /// # Errors
-/// The errors of a proposal. Commands that already have a result were committed.
+/// The errors of a proposal. Commands that already have a result were committed. On a full disk, these may be the removals
+/// among the commands.
 pub(crate) async fn in_order(
     raft: &Raft,
     mut decisions: Vec<Decision>,
     mut told: impl FnMut(&Decision, Result<&[Changed], &Rejection>),
 ) -> Result<(), ProposeError> {
-    let mut most = MAX_COMMANDS;
+    let (mut most, mut result) = (MAX_COMMANDS, Ok(()));
     while !decisions.is_empty() {
         let rest = decisions.split_off(decisions.len().min(most));
         match raft.propose(decisions.clone()).await {
@@ -86,8 +88,13 @@ pub(crate) async fn in_order(
                 most = decisions.len().div_ceil(2);
                 decisions.extend(rest);
             }
+            Err(error @ ProposeError::DisksFull(_)) if result.is_ok() => {
+                decisions.extend(rest);
+                disk_space::retain_removals(&raft.state(), &mut decisions, raft.now());
+                result = Err(error);
+            }
             Err(error) => return Err(error),
         }
     }
-    Ok(())
+    result
 }

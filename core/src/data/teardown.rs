@@ -101,7 +101,7 @@ fn retries_removals(now: Timestamp) -> bool {
 }
 
 /// Leaves out what `apply` would refuse or ignore. Such a command would otherwise enter the log once a second.
-fn effective(state: &State, commands: Vec<Command>, now: Timestamp) -> Vec<Command> {
+pub(crate) fn effective(state: &State, commands: Vec<Command>, now: Timestamp) -> Vec<Command> {
     if commands.is_empty() {
         return commands;
     }

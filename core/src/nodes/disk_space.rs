@@ -11,13 +11,34 @@
 //!
 //! A stuck leader stays in office, because only a leader answers reads, keeps the sessions of nodes and posts
 //! notifications. The lead moves only from a full disk to one with room, so it does not go back and forth.
+//!
+//! # Removals
+//!
+//! The only manager of a cluster still stores [removals](is_removal), because a task may be what fills its disk. Its log
+//! keeps space for them (`manager/src/raft/log/headroom.rs`).
+//!
+//! ```text
+//! `stack rm`, an expiry, no replicas ─▶ drain ─▶ stop ─▶ reports ─▶ containers and volumes go ─▶ room ─▶ all other changes
+//! ```
+//!
+//! A removal takes its usual steps, each through the log. No task is created or assigned, and only those of the removed or
+//! stopped services end.
+//!
+//! | event | effect |
+//! |---|---|
+//! | the wrong stack is removed, or the host reboots | the log keeps its space, so the next removal works, too |
+//! | the files are in a host path, or in a volume that stays | the tasks stop; the user deletes the files |
+//! | a node with a task of the stack is lost | the other tasks stop; the volumes stay until that node can be marked as down |
+//! | the log has no space: it is used up, or the file system cannot keep any | removals are refused like other changes |
 
 use std::cmp::Reverse;
 use std::fmt;
 use std::time::Duration;
 
+use crate::command::Command;
+use crate::decision::Decision;
 use crate::diagnosis;
-use crate::model::Node;
+use crate::model::{ImageChange, Node, ServiceSpec, StackAction, TaskId, Timestamp};
 use crate::state::State;
 
 /// Space that must stay free on a leader: room for dozens of the largest entries, a snapshot of a large cluster and the
@@ -63,6 +84,7 @@ pub enum Lead {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FullDisks {
     managers: Vec<String>,
+    is_only_manager: bool,
 }
 
 /// Decides whether the manager `leader` keeps the lead. `voters` include it.
@@ -107,6 +129,52 @@ pub fn may_stand(candidate: u64, voters: &[Voter], leaderless_for: Duration) -> 
         || leaderless_for >= YIELD_FOR
 }
 
+/// Whether a command is a step in the removal of a stack, a service or a volume, or in scaling a service to zero.
+#[must_use]
+pub fn is_removal(state: &State, command: &Command) -> bool {
+    let has_no_replicas = |spec: &ServiceSpec| spec.mode.replicas() == Some(0);
+    let is_unwanted = |id: &TaskId| {
+        let service = state.task(id).and_then(|task| state.service(&task.service));
+        service.is_none_or(|service| service.removing || has_no_replicas(&service.spec))
+    };
+    match command {
+        Command::RemoveService { .. }
+        | Command::RemoveAndRetainService { .. }
+        | Command::DeleteService { .. }
+        | Command::ForgetStack { .. }
+        | Command::RemoveNetwork { .. }
+        | Command::RemoveFile { .. }
+        | Command::RemoveVolume { .. }
+        | Command::RemoveVolumeCopy(_)
+        | Command::ReportVolumes(_) => true,
+        Command::UpdateService { spec, .. } => has_no_replicas(spec),
+        Command::DrainTask { id }
+        | Command::SetDesired { id, .. }
+        | Command::ReportTask { id, .. }
+        | Command::DeleteTask { id } => is_unwanted(id),
+        Command::ChangeImages(change) => {
+            matches!(**change, ImageChange::Untag(_) | ImageChange::Forget(_))
+        }
+        Command::StepStack(step) => match step.action {
+            // The leader keeps counting in its memory.
+            StackAction::CountDown { remaining, .. } => remaining.is_zero(),
+            StackAction::RenewBackup { .. } => false,
+            _ => true,
+        },
+        _ => false,
+    }
+}
+
+/// Keeps the [removals](is_removal) that change something. The other decisions are refused and proposed again, so a
+/// removal without an effect would be stored as often.
+pub fn retain_removals(state: &State, decisions: &mut Vec<Decision>, now: Timestamp) {
+    let removals = decisions.iter().map(|decision| &decision.command);
+    let removals = removals.filter(|command| is_removal(state, command));
+    let effective = crate::data::teardown::effective(state, removals.cloned().collect(), now);
+    let mut effective = effective.iter().peekable();
+    decisions.retain(|decision| effective.next_if_eq(&&decision.command).is_some());
+}
+
 impl Voter {
     /// Whether it has room for the entries of a leader.
     #[must_use]
@@ -135,6 +203,7 @@ impl FullDisks {
         };
         Self {
             managers: raft_ids.iter().map(name).collect(),
+            is_only_manager: state.nodes().filter(|node| node.manager.is_some()).count() == 1,
         }
     }
 
@@ -146,17 +215,23 @@ impl FullDisks {
         format!("the cluster cannot store changes, and cannot replace failed tasks: {cause}")
     }
 
-    pub(crate) fn remedy() -> String {
+    pub(crate) fn remedy(&self) -> String {
         let floor_mib = LEADER_FLOOR_BYTES >> 20;
+        let removals = if self.is_only_manager {
+            "; to stop a service that fills the disk, run `swarmlet service scale SERVICE=0`; to delete a stack with its \
+             data, run `swarmlet stack rm --volumes STACK`"
+        } else {
+            ""
+        };
         format!(
-            "free up disk space there: a manager rejects changes while less than {floor_mib} MiB is free"
+            "free up disk space there: a manager rejects changes while less than {floor_mib} MiB is free{removals}"
         )
     }
 }
 
 impl fmt::Display for FullDisks {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}; {}", self.what(), Self::remedy())
+        write!(f, "{}; {}", self.what(), self.remedy())
     }
 }
 
@@ -169,7 +244,6 @@ fn is_full(raft_id: u64, voters: &[Voter]) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::command::Command;
     use crate::model::{ManagerInfo, Role};
     use crate::testing::{World, node};
     use crate::viewer::Names;

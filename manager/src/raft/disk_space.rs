@@ -19,7 +19,8 @@ use swarmlet_proto::beat;
 use tokio_util::sync::CancellationToken;
 
 use super::error::ProposeError;
-use super::reserve;
+use super::log::headroom;
+use super::reserve::{self, free_bytes};
 
 /// Interval of the periodic checks.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -56,6 +57,13 @@ impl FreeSpace {
         self.check(FOLLOWER_FLOOR_BYTES)
     }
 
+    /// Whether the log can store a removal without free space.
+    pub(crate) async fn has_headroom(&self) -> bool {
+        let dir = self.dir.clone();
+        let found = super::blocking::run(move || headroom::is_left(&dir)).await;
+        matches!(found, Ok(Ok(true)))
+    }
+
     /// The result of the last check; `None` before the first one.
     pub(crate) fn free_bytes(&self) -> Option<u64> {
         Some(self.free.load(Ordering::Relaxed)).filter(|free| *free != u64::MAX)
@@ -79,9 +87,9 @@ impl FreeSpace {
         }
         let dir = self.dir.clone();
         // A disk that hangs must not block anything else.
-        let found = super::blocking::run(move || rustix::fs::statvfs(&dir));
+        let found = super::blocking::run(move || free_bytes(&dir));
         match tokio::time::timeout(PATIENCE, found).await {
-            Ok(Ok(Ok(found))) => self.note(found.f_bavail.saturating_mul(found.f_frsize)),
+            Ok(Ok(Ok(free))) => self.note(free),
             Ok(Ok(Err(error))) => tracing::warn!(%error, "cannot read the free disk space"),
             Ok(Err(error)) => tracing::debug!(%error, "the free disk space was not checked"),
             Err(_) => tracing::warn!("reading the free disk space timed out"),
@@ -93,8 +101,10 @@ impl FreeSpace {
         if free == u64::MAX {
             return;
         }
-        let held =
-            tokio::task::spawn_blocking(move || reserve::hold(&dir, free, LEADER_FLOOR_BYTES));
+        let held = tokio::task::spawn_blocking(move || {
+            let held = reserve::hold(&dir, free, LEADER_FLOOR_BYTES);
+            held.and(headroom::allocate(&dir))
+        });
         if let Ok(Ok(Err(error))) = tokio::time::timeout(PATIENCE, held).await {
             tracing::debug!(%error, "cannot reserve disk space for the log");
         }

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use swarmlet_core::command::Command;
 use swarmlet_core::disk_space::{self, FOLLOWER_FLOOR_BYTES, FullDisks, Lead};
 use swarmlet_proto::beat;
 use tokio::time::{sleep, timeout};
@@ -65,7 +66,7 @@ impl Raft {
     }
 
     /// Refuses a proposal that the disks do not allow. During a hand-over, the caller is sent to the successor.
-    pub(super) async fn check_disks(&self) -> Result<(), ProposeError> {
+    pub(super) async fn check_disks(&self, commands: &[Command]) -> Result<(), ProposeError> {
         let own = self.inner.space.for_proposal().await;
         // The first entry of a cluster has no hosts to name.
         if self.state().cluster().is_none() {
@@ -73,6 +74,7 @@ impl Raft {
         }
         let full = match self.judge_disks() {
             None | Some(Lead::Keep) => return own.map_err(|_| self.not_leader()),
+            Some(Lead::Stuck { .. }) if self.stores_removals(commands).await => return Ok(()),
             Some(Lead::Stuck { full }) => full,
             Some(Lead::HandOver { .. }) => {
                 let mut leadership = self.watch_leadership();
@@ -84,6 +86,15 @@ impl Raft {
             }
         };
         Err(ProposeError::DisksFull(FullDisks::of(&self.state(), &full)))
+    }
+
+    /// Whether these are removals, which the only manager stores in the headroom of its log.
+    async fn stores_removals(&self, commands: &[Command]) -> bool {
+        let state = self.state();
+        self.voters().len() == 1
+            && !commands.is_empty()
+            && commands.iter().all(|it| disk_space::is_removal(&state, it))
+            && self.inner.space.has_headroom().await
     }
 
     /// Resolves if a proposal is overdue because followers have turned out to be full.

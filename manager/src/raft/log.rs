@@ -6,6 +6,7 @@
 //! [`super::witness`] covers the case that redb cannot detect.
 
 mod file;
+pub(super) mod headroom;
 
 use std::fmt::Debug;
 use std::fs;

@@ -4,6 +4,7 @@
 
 use std::io::Cursor;
 use std::sync::Arc;
+use std::time::Duration;
 
 use openraft::storage::RaftStateMachine;
 use openraft::{
@@ -28,6 +29,9 @@ use super::types::{
     TypeConfig,
 };
 
+/// How often a snapshot that is due looks for free disk space.
+const ROOM_INTERVAL: Duration = Duration::from_secs(1);
+
 /// Applies entries.
 #[derive(Debug)]
 pub(crate) struct Machine {
@@ -50,6 +54,8 @@ pub(crate) struct Builder {
     state: Arc<State>,
     events: Page,
     snapshots: Arc<SnapshotStore>,
+    /// It closes when the replica stops.
+    replica: watch::Receiver<Arc<State>>,
 }
 
 impl Machine {
@@ -200,6 +206,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
             state: Arc::clone(&self.state.borrow()),
             events: self.events.all(),
             snapshots: Arc::clone(&self.snapshots),
+            replica: self.state.subscribe(),
         }
     }
 
@@ -245,8 +252,26 @@ impl RaftStateMachine<TypeConfig> for Machine {
     }
 }
 
+impl Builder {
+    /// A removal on a full disk may be the entry after which a snapshot is due, and a failed snapshot stops the replica.
+    async fn wait_for_room(&self) -> Result<(), String> {
+        loop {
+            let snapshots = Arc::clone(&self.snapshots);
+            if !blocking(move || Ok(snapshots.lacks_room())).await? {
+                return Ok(());
+            }
+            tokio::time::sleep(ROOM_INTERVAL).await;
+            let stopped = "the manager has stopped while its disk was full";
+            self.replica.has_changed().map_err(|_| stopped)?;
+        }
+    }
+}
+
 impl RaftSnapshotBuilder<TypeConfig> for Builder {
     async fn build_snapshot(&mut self) -> Result<Snapshot, StorageError> {
+        self.wait_for_room()
+            .await
+            .map_err(|reason| StorageIOError::write_snapshot(None, AnyError::error(reason)))?;
         let meta = SnapshotMeta {
             last_log_id: self.applied,
             last_membership: self.membership.clone(),

@@ -193,7 +193,7 @@ impl Raft {
         if self.office() == Office::Isolated {
             return Err(ProposeError::NoQuorum);
         }
-        self.check_disks().await?;
+        self.check_disks(&proposal.commands).await?;
         tokio::select! {
             biased;
             result = self.inner.batcher.propose(proposal) => result,

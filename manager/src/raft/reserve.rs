@@ -67,6 +67,16 @@ fn path(dir: &Path) -> PathBuf {
     dir.join("reserve")
 }
 
+/// The free space on the disk of `dir`. This blocks.
+pub(super) fn free_bytes(dir: &Path) -> io::Result<u64> {
+    #[cfg(test)]
+    if let Some(free) = super::tests::disk::free_bytes(dir) {
+        return Ok(free);
+    }
+    let found = statvfs(dir)?;
+    Ok(found.f_bavail.saturating_mul(found.f_frsize))
+}
+
 #[cfg(test)]
 mod tests {
     use std::os::unix::fs::MetadataExt;

@@ -16,6 +16,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use prost::Message;
+use swarmlet_core::disk_space::FOLLOWER_FLOOR_BYTES;
 use swarmlet_core::events::Page;
 use swarmlet_core::model::Version;
 use swarmlet_proto::durable::{self, Unreadable};
@@ -23,6 +24,7 @@ use swarmlet_proto::v1;
 use tokio::sync::watch;
 
 use super::error::RaftError;
+use super::reserve::free_bytes;
 use super::seal::{Kind, Sealer};
 use super::types::{LogId, SnapshotMeta};
 
@@ -50,6 +52,12 @@ impl SnapshotStore {
     /// Returns the path of the snapshot in a directory.
     pub(crate) fn path(dir: &Path) -> PathBuf {
         dir.join("snapshot")
+    }
+
+    /// Whether the disk is too full for a snapshot. This blocks.
+    pub(crate) fn lacks_room(&self) -> bool {
+        let free = self.path.parent().map(free_bytes);
+        matches!(free, Some(Ok(free)) if free < FOLLOWER_FLOOR_BYTES)
     }
 
     /// Opens the store and reads the snapshot, if there is one. This blocks.

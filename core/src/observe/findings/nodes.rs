@@ -80,7 +80,7 @@ pub fn of_problem(at: &Place, problem: &model::Problem) -> Finding {
 /// The finding for a cluster that cannot store changes.
 #[must_use]
 pub fn of_full_disks(disks: &FullDisks) -> Finding {
-    let found = Problem.of("cluster", disks.what(), &FullDisks::remedy());
+    let found = Problem.of("cluster", disks.what(), &disks.remedy());
     found.posted(DISK, WHOLE_CLUSTER, Some(Timestamp(0)))
 }
 

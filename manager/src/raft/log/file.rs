@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use redb::{Builder, Database, DatabaseError, ReadableDatabase};
 use swarmlet_proto::format::NewerFormat;
 
+use super::headroom::LogFile;
 use super::{LogError, read_head};
 use crate::raft::error::RaftError;
 use crate::raft::seal::{SealError, Sealer};
@@ -40,7 +41,7 @@ pub(super) fn builder() -> Builder {
 pub(super) fn open_database(path: &Path) -> Result<Database, RaftError> {
     let began = Instant::now();
     loop {
-        match builder().open(path) {
+        match LogFile::open(path).and_then(|file| builder().create_with_backend(file)) {
             Ok(database) => return Ok(database),
             Err(DatabaseError::DatabaseAlreadyOpen) if began.elapsed() < LOCK_PATIENCE => {
                 std::thread::sleep(Duration::from_millis(20));

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use futures_util::FutureExt;
+use swarmlet_core::command::Command;
 use swarmlet_core::disk_space::FullDisks;
 use tokio::time::{Instant, sleep};
 
@@ -89,6 +90,45 @@ async fn a_single_manager_waits_for_room() {
     stays(&cluster, 1, &[1]).await;
     fill(&cluster, &[64]);
     stays(&cluster, 1, &[]).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_a_single_manager_stores_removals_on_a_full_disk_even_after_restarts() {
+    let name = "data".to_owned();
+    let removal = || vec![Command::RemoveVolume { name: name.clone() }];
+    let mut cluster = managers(1).await;
+    sleep(SETTLE).await;
+    fill(&cluster, &[0]);
+    for _ in 0..3 {
+        sleep(SETTLE).await;
+        cluster.raft(1).propose(removal()).await.unwrap();
+        let mixed = cluster.raft(1).propose([removal(), vec![add(1)]].concat());
+        assert!(matches!(mixed.await, Err(ProposeError::DisksFull(_))));
+        cluster.restart(1).await;
+    }
+    let cluster = managers(2).await;
+    fill(&cluster, &[0, 0]);
+    sleep(SETTLE).await;
+    let refused = cluster.raft(1).propose(removal()).await;
+    assert!(matches!(refused, Err(ProposeError::DisksFull(_))));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_snapshot_waits_for_room() {
+    let cluster = Cluster::in_memory(1, 20, 1).await;
+    cluster.name_managers(1).await;
+    sleep(SETTLE).await;
+    fill(&cluster, &[0]);
+    for number in 0..30 {
+        let name = number.to_string();
+        let removal = vec![Command::RemoveVolume { name }];
+        cluster.raft(1).propose(removal).await.unwrap();
+    }
+    for (free_mib, is_written) in [(0, false), (900, true)] {
+        fill(&cluster, &[free_mib]);
+        sleep(SETTLE).await;
+        assert_eq!(cluster.dir_of(1).join("snapshot").exists(), is_written);
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -11,6 +11,8 @@ pub(super) struct Cluster {
     pub(super) disks: BTreeMap<(u8, String), String>,
     /// This node reports and removes no volume.
     pub(super) silent: Option<u8>,
+    /// The leader stores only removals.
+    pub(super) is_disk_full: bool,
 }
 
 fn platform() -> Platform {
@@ -29,6 +31,7 @@ impl Cluster {
             random: Random::new(1),
             disks: BTreeMap::new(),
             silent: None,
+            is_disk_full: false,
         };
         for node in Vec::from_iter(cluster.world.state.nodes().cloned()) {
             let mut description = Box::new(node.description);
@@ -207,6 +210,9 @@ impl Cluster {
                     Command::ReportNode { .. } | Command::ReportProblems { .. }
                 )
             });
+            if self.is_disk_full {
+                crate::disk_space::retain_removals(state, &mut decisions, self.world.now);
+            }
             self.world.propose(decisions);
             self.play_node(1);
             self.play_node(2);

@@ -1,4 +1,5 @@
 mod cluster;
+mod full_disk;
 mod isolation;
 mod operations_in_progress;
 
