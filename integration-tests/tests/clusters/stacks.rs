@@ -10,6 +10,7 @@ mod lost_host;
 mod nightly_dump;
 mod order;
 mod patterns;
+mod preview_isolation;
 mod previews;
 mod removal;
 mod scheduled;
