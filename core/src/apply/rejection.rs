@@ -273,6 +273,19 @@ pub enum Rejection {
     /// All ports for automatic assignment are in use.
     #[error("no free port in 30000-32767: specify a published port")]
     NoFreePort,
+    /// Another port asks for a number that the cluster has chosen.
+    #[error(
+        "port {port} was chosen for target port {target} of service {service}, and another port now asks for it: give \
+         that port another number, or specify a published port for target port {target}"
+    )]
+    ChosenPortTaken {
+        /// The published port.
+        port: u16,
+        /// The port inside the container.
+        target: u16,
+        /// The name of the service.
+        service: String,
+    },
     /// A service cannot be renamed.
     #[error("renaming services is not supported")]
     Rename,
@@ -498,6 +511,7 @@ impl Rejection {
             | Self::CertificateInUse { .. }
             | Self::PasswordsInUse(..)
             | Self::NoFreePort
+            | Self::ChosenPortTaken { .. }
             | Self::NetworkInUse { .. }
             | Self::NetworkNotLeft { .. }
             | Self::FileInUse { .. }

@@ -10,6 +10,7 @@ use crate::model::{
     ServiceMode, ServiceRestarts, ServiceSpec, Version,
 };
 use crate::rules;
+use crate::rules::port_numbers::{self, NoNumber};
 use crate::state::State;
 
 /// When the ports of a specification are compared with those of other services.
@@ -37,7 +38,7 @@ pub(super) fn create(
     if ports == PortCheck::Now {
         check_ports(state, id, &spec.ports)?;
     }
-    fill_ports(state, id, &mut spec.ports, &[])?;
+    fill_ports(state, id, &mut spec, &[])?;
     file::resolve(state, &mut spec)?;
     let addresses = network::addresses(state, &spec, &[])?;
     let waiting = spec.has_prerequisites();
@@ -233,9 +234,29 @@ fn taken(
     }
 }
 
-/// Assigns numbers to ingress ports that are zero. A port keeps the number that the service used for the same
-/// target before. Otherwise it gets the lowest number that is free and that no node uses itself.
+/// Assigns numbers to ingress ports that are zero. `before` are the present ports of the service.
 pub(super) fn fill_ports(
+    state: &State,
+    id: &ServiceId,
+    spec: &mut ServiceSpec,
+    before: &[PortSpec],
+) -> Result<(), Rejection> {
+    if !rules::is_in_force(state, port_numbers::SCHEMA) {
+        return fill_ports_in_order(state, id, &mut spec.ports, before);
+    }
+    port_numbers::fill(state, id, spec, before).map_err(|cause| match cause {
+        NoNumber::Exhausted => Rejection::NoFreePort,
+        NoNumber::Taken { number, target } => Rejection::ChosenPortTaken {
+            port: number,
+            target,
+            service: spec.name.clone(),
+        },
+    })
+}
+
+/// The rule of earlier schemas. Each port in turn keeps the number of the same target, if that is still free. Otherwise it
+/// gets the lowest number that is free and that no node uses itself.
+fn fill_ports_in_order(
     state: &State,
     id: &ServiceId,
     ports: &mut [PortSpec],

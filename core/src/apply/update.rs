@@ -43,7 +43,7 @@ pub(super) fn set_spec(
     if ports == PortCheck::Now && !has_same_ports {
         check_ports(state, id, &spec.ports)?;
     }
-    fill_ports(state, id, &mut spec.ports, &service.spec.ports)?;
+    fill_ports(state, id, &mut spec, &service.spec.ports)?;
     file::resolve(state, &mut spec)?;
     let unprepared = unprepared_version(state, service);
     let (version, is_run) = (service.spec_version, asks_for_run(service, &spec));

@@ -25,6 +25,7 @@ mod marks;
 pub(crate) mod members;
 pub(crate) mod network;
 pub(crate) mod placement;
+pub(crate) mod port_numbers;
 pub(crate) mod private_ports;
 pub(crate) mod release;
 mod run;
