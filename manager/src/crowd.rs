@@ -73,6 +73,7 @@ pub(crate) fn crowd(count: u32) -> State {
         interruption: None,
         may_start_alone: None,
         succession: None,
+        counts_starts: false,
         primary_check: None,
         dependencies: None,
         volume_identities: Default::default(),

@@ -301,3 +301,31 @@ async fn an_engine_that_is_away_costs_no_task() {
         ["prepare 1", "start 1", "prepare 2", "start 2"]
     );
 }
+
+#[tokio::test(start_paused = true)]
+async fn after_a_boot_a_job_without_restarts_fails() {
+    let job = task(1, |task| {
+        task.counts_starts = true;
+        task.spec.restart.condition = Some(RestartCondition::None);
+    });
+    let mut before = worker(&FakeRuntime::new());
+    before.assign(&[job.clone(), task(2, |_| {})]).await;
+    for number in [1, 2] {
+        before.reaches(number, TaskState::Running).await;
+    }
+    before.stop.cancel();
+    before.ended.await.unwrap();
+    for id in ids(&[1, 2]) {
+        before
+            .runtime
+            .change(&id, ContainerState::Interrupted { code: 0 });
+    }
+    let mut after = restart(&before.runtime, before.store);
+    after.leave_alone();
+    tokio::time::sleep(ALONE * 30).await;
+    assert_eq!(after.runtime.running(), ids(&[2]));
+    after.session.send_replace(with_manager());
+    after.assign(&[job, task(2, |_| {})]).await;
+    after.reaches(1, TaskState::Failed).await;
+    assert_eq!(after.runtime.running(), ids(&[2]));
+}

@@ -44,6 +44,7 @@ pub(crate) fn task(id: u128, edit: impl FnOnce(&mut Task)) -> Task {
         interruption: None,
         may_start_alone: None,
         succession: None,
+        counts_starts: false,
         primary_check: None,
         dependencies: None,
         volume_identities: Default::default(),

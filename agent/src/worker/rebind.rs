@@ -43,7 +43,8 @@ impl Entry {
         let is_elsewhere = bound.is_some_and(|bound| bound != local && !bound.is_unspecified());
         // The task of a job would lose its work.
         let task = self.task.as_ref();
-        let is_service = task.is_some_and(|task| task.desired == TaskState::Running);
+        let is_service =
+            task.is_some_and(|task| task.desired == TaskState::Running && !task.counts_starts);
         let is_settled = !self.look && self.step.is_none() && !self.is_former(container);
         runs && is_elsewhere
             && is_service

@@ -19,6 +19,7 @@ pub(crate) fn with_container(id: u128, container: ContainerSpec) -> Task {
         interruption: None,
         may_start_alone: None,
         succession: None,
+        counts_starts: false,
         primary_check: None,
         dependencies: None,
         volume_identities: Default::default(),

@@ -128,6 +128,7 @@ pub(crate) fn task(service: &Service, number: u128, slot: u32, state: TaskState)
         interruption: None,
         may_start_alone: None,
         succession: None,
+        counts_starts: false,
         primary_check: None,
         dependencies: None,
         volume_identities: BTreeMap::new(),

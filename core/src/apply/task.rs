@@ -113,6 +113,7 @@ fn made(service: &Service, new: &NewTask, change: Change) -> Task {
         interruption: None,
         may_start_alone: None,
         succession: None,
+        counts_starts: false,
         primary_check: None,
         dependencies: None,
         moving: false,
@@ -270,7 +271,8 @@ pub(super) fn report(
             by: by.map_or("the leader".to_owned(), |node| format!("node {node}")),
         });
     }
-    let known = &task.status;
+    let failure = rules::work::as_failure(state, task, status);
+    let (known, status) = (&task.status, failure.as_ref().unwrap_or(status));
     // Of two observations the greater one is correct, so a smaller one is only outdated and not an error. After
     // the end of a task, nothing more is recorded.
     let news = status.state > known.state
@@ -293,16 +295,16 @@ pub(super) fn report(
 
 /// Marks a task as orphaned because its node is gone. The node can no longer report otherwise.
 pub(super) fn orphan(state: &mut State, change: Change, id: &TaskId) -> Vec<Changed> {
-    let edited = edit(state, change, id, |task| {
-        let status = TaskStatus {
-            state: TaskState::Orphaned,
-            message: "its node was removed from the cluster".to_owned(),
-            ..task.status.clone()
-        };
-        advance(task, &status, change.at);
-    });
-    // If the task does not exist, there is nothing to mark.
-    edited.unwrap_or_default()
+    let Some(task) = state.task(id) else {
+        return Vec::new();
+    };
+    let status = TaskStatus {
+        state: TaskState::Orphaned,
+        message: "its node was removed from the cluster".to_owned(),
+        ..task.status.clone()
+    };
+    let status = rules::work::as_failure(state, task, &status).unwrap_or(status);
+    edit(state, change, id, |task| advance(task, &status, change.at)).unwrap_or_default()
 }
 
 pub(super) fn delete(state: &mut State, id: &TaskId) -> Outcome {

@@ -84,6 +84,9 @@ pub struct Task {
     /// assignments: see [`local_start`](crate::local_start).
     #[serde(skip)]
     pub may_start_alone: Option<bool>,
+    /// Whether it is work that only its restart policy may start again, even after a boot. It is set only in assignments.
+    #[serde(skip)]
+    pub counts_starts: bool,
     /// The present primary check of its service. It is set only in assignments.
     #[serde(skip)]
     pub primary_check: Option<Box<PrimaryCheck>>,

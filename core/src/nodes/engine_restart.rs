@@ -12,7 +12,7 @@
 //!
 //! The present setting therefore proves nothing about an earlier shutdown. Neither does the setting at the start of a
 //! container, because a reload changes it. The only evidence is a restart that the node's daemon has watched. Without
-//! evidence, the task starts again: a job may then run twice, but is never complete with half of its work.
+//! evidence, the task counts as interrupted: a job then runs again or fails, but is never complete with half of its work.
 
 /// The engine's setting `live-restore`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -47,7 +47,7 @@ pub struct EndFacts {
 pub enum EndCause {
     /// It ended on its own or by a command, so its exit code is the result of its task.
     Own,
-    /// A shutdown has stopped it, or may have. Its task starts again.
+    /// A shutdown has stopped it, or may have. `local_start` decides whether its task starts again.
     Shutdown,
 }
 

@@ -11,6 +11,8 @@
 //! | a user has run `swarmlet task start` | the user says so |
 //!
 //! An agent keeps the second kind in memory, so a boot loses it.
+//!
+//! Work that [counts its starts](Task::counts_starts) fails after a shutdown, and its restart policy decides the rest.
 
 use crate::model::{Constraint, ConstraintOp, Node, Task, TaskState, Timestamp};
 use crate::rules::constraint::holds;
@@ -81,7 +83,13 @@ pub enum StartDecision {
     AskManagers,
     /// The task is a single writer that may have a successor. It waits for a manager or a user.
     Hold,
+    /// The task is work that must not begin again. It fails with [`INTERRUPTED`].
+    Fail,
 }
+
+/// The error of work that a shutdown has stopped, or may have.
+pub const INTERRUPTED: &str =
+    "the host or its container engine restarted, so the work may be incomplete";
 
 /// Decides whether the container of a task starts.
 #[must_use]
@@ -96,7 +104,9 @@ pub fn decide(
         StartCause::Shutdown => contact.is_alone || contact.was_confirmed,
         StartCause::Exit => contact.is_alone,
     };
-    if !is_due {
+    if cause == StartCause::Shutdown && task.counts_starts {
+        StartDecision::Fail
+    } else if !is_due {
         StartDecision::AskManagers
     } else if is_movable_writer(task)
         && !contact.is_confirmed

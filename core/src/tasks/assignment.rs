@@ -14,6 +14,8 @@ use crate::model::{Condition, DependencyState, HealthCheck, HealthTest, PrimaryC
 use crate::state::State;
 use crate::{local_start, one_off, reprieve};
 
+pub use crate::rules::work::counts_starts;
+
 /// The tasks, in which containers that are meant to end have only a health check that their service sets. Each one
 /// also says whether it [may start alone](Task::may_start_alone).
 #[must_use]
@@ -39,6 +41,9 @@ pub fn for_node<'a>(
         }
         if let Some(may) = local_start::may_start_alone(state, task) {
             sent.to_mut().may_start_alone = Some(may);
+        }
+        if counts_starts(state, task) {
+            sent.to_mut().counts_starts = true;
         }
         if let Some(check) = primary_check(state, task) {
             sent.to_mut().primary_check = Some(Box::new(check.clone()));

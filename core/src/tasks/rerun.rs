@@ -54,6 +54,8 @@ mod tests {
                 (RestartCondition::None, TaskState::Running, false),
                 (RestartCondition::OnFailure, TaskState::Failed, false),
             ] {
+                // A job that its node has stopped counts as failed.
+                let expected = expected || (end == TaskState::Shutdown && mode.is_job());
                 let mut world = World::new(1);
                 let mut migrate = spec("migrate", 1);
                 migrate.mode = mode;

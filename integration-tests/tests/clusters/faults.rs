@@ -16,6 +16,7 @@ mod explained;
 mod headless;
 pub(crate) mod history;
 mod hosts;
+mod jobs;
 pub(crate) mod limits;
 mod loss;
 mod mishaps;

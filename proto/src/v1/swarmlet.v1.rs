@@ -3562,6 +3562,9 @@ pub struct Task {
     #[prost(bool, optional, tag = "630")]
     pub may_start_alone: ::core::option::Option<bool>,
     /// Only in assignments.
+    #[prost(bool, tag = "1140")]
+    pub counts_starts: bool,
+    /// Only in assignments.
     #[prost(message, optional, tag = "600")]
     pub primary_check: ::core::option::Option<PrimaryCheck>,
     /// Only in assignments.

@@ -70,7 +70,7 @@ impl Entry {
     }
 
     /// Restarts a task that was stopped by a shutdown of the engine or the machine. The task has not ended, so its
-    /// restart policy does not apply, and managers do not replace it.
+    /// restart policy does not apply, and managers do not replace it. Work that counts its starts fails instead.
     pub(in crate::worker) fn resume(&mut self, contact: ManagerContact, now: Timestamp) {
         let interrupted = self.container.as_ref().is_some_and(|container| {
             matches!(container.state, ContainerState::Interrupted { .. })
@@ -83,22 +83,36 @@ impl Entry {
     }
 
     fn begin_again_after(&mut self, cause: StartCause, contact: ManagerContact, now: Timestamp) {
-        if self.may_start(cause, contact) {
-            self.begin_again(now);
+        match self.decide_start(cause, contact) {
+            Some(StartDecision::Start) => self.begin_again(now),
+            Some(StartDecision::Fail) => {
+                let error = Some(local_start::INTERRUPTED.to_owned());
+                self.end(TaskState::Failed, "failed", error, now);
+            }
+            Some(StartDecision::AskManagers | StartDecision::Hold) | None => {}
         }
     }
 
-    /// Whether the container may start now. Also notes whether the task is held.
+    /// Whether the container may start now.
     pub(in crate::worker) fn may_start(
         &mut self,
         cause: StartCause,
         contact: ManagerContact,
     ) -> bool {
+        self.decide_start(cause, contact) == Some(StartDecision::Start)
+    }
+
+    /// Also notes whether the task is held.
+    fn decide_start(
+        &mut self,
+        cause: StartCause,
+        contact: ManagerContact,
+    ) -> Option<StartDecision> {
         let task = self.task.as_ref();
         let decision = task.map(|task| local_start::decide(task, cause, contact, self.evidence));
         // A node that the managers refuse is about to remove its tasks, and no user may start them.
         self.is_held = decision == Some(StartDecision::Hold) && contact.is_alone;
-        decision == Some(StartDecision::Start)
+        decision
     }
 
     /// Returns when the task is restarted in place.

@@ -36,7 +36,8 @@
 //! | the client's manager stops | no effect | the same |
 //! | the node's daemon restarts | no effect | the new daemon stops the container |
 //! | the leader changes, or there is none | the next leader continues | the command continues |
-//! | the node is lost or drained | the step is stopped, and starts again | the task is stopped for good, and the client fails |
+//! | the node is drained | the command finishes there | the same |
+//! | the node is lost or reboots | the step fails (`rules/work.rs`) | the same |
 //! | an operation on its volume can wait no longer | the step fails | the same |
 //! | no node can run the task | the deployment fails, and the step is withdrawn | the job is removed after [`PLACE_WITHIN`] |
 //! | a rollback or another version comes | a running step may finish; the new steps wait for it | no effect |

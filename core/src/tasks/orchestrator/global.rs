@@ -18,6 +18,7 @@ use super::reconcile_slot::{self, SlotPlan};
 use super::slot::{self, Slot};
 use super::{Pass, updater};
 use crate::model::{Availability, Node, NodeId, NodeState, Service, Task};
+use crate::rules::work::is_counted_start;
 use crate::scheduler::{self, keeps, keeps_last, takes, wanted};
 use crate::state::State;
 
@@ -76,7 +77,11 @@ impl<'a> Homes<'a> {
             spared: 0,
         };
         for (&number, slot) in slots.iter().filter(|(_, slot)| slot.is_occupied()) {
-            let stays = |node: &Node| keeps(node, service) || keeps_last(state, node, service);
+            let stays = |node: &Node| {
+                keeps(node, service)
+                    || keeps_last(state, node, service)
+                    || has_counted_start(state, service, slot)
+            };
             let node = slot.home.and_then(|id| state.node(id));
             match node.filter(|node| stays(node) || is_spared(state, service, node, slot)) {
                 Some(node) if !homes.slots.contains_key(&node.id) => {
@@ -114,6 +119,12 @@ impl<'a> Homes<'a> {
             })
             .collect()
     }
+}
+
+/// Whether work has begun in a slot, or has ended there. Without its slot, the node would begin it again when it returns.
+fn has_counted_start(state: &State, service: &Service, slot: &Slot<'_>) -> bool {
+    let mut tasks = slot.settled.iter().chain(&slot.finished);
+    tasks.any(|task| is_counted_start(state, task) && !service.is_outdated(task))
 }
 
 /// Whether a node keeps a task of an earlier version, because the new version excludes every node that could run it.

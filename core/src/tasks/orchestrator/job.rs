@@ -6,6 +6,8 @@
 //!                    → its node is down, drained or excluded → stopped → open
 //! ```
 //!
+//! A job with limited restarts never takes the last way: see `rules/work.rs`.
+//!
 //! Each version of a job is a separate run. `--force` starts one, and so does any change that affects the job's
 //! tasks. Tasks of the previous run are stopped first. A slot never has two running tasks, not even during a
 //! replacement, because both would do the same work.

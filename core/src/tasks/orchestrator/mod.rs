@@ -56,6 +56,7 @@ use crate::model::{
 };
 use crate::one_off;
 use crate::random::Random;
+use crate::rules::work;
 use crate::scheduler::{dependencies, displacement, is_awaited};
 use crate::state::State;
 use crate::wal;
@@ -115,7 +116,7 @@ pub fn reconcile(state: &State, now: Timestamp, seed: u64) -> Vec<Decision> {
     let is_down = |node: &&Node| node.status.state == NodeState::Down;
     let on_it = state.nodes().filter(is_down);
     let on_it = on_it.flat_map(|node| state.tasks_on(&node.id));
-    for task in on_it.filter(|task| is_lost(task) && !is_awaited(state, task)) {
+    for task in on_it.filter(|task| is_lost(state, task)) {
         let cause = abandon_reason(state, task);
         let command = Command::ReportTask {
             id: task.id.clone(),
@@ -137,7 +138,9 @@ fn abandon_reason(state: &State, task: &Task) -> &'static str {
     let mut writers = node
         .into_iter()
         .flat_map(|node| crate::scheduler::possible_writers(state, node));
-    if writers.any(|writer| writer.id == task.id) {
+    if task.is_member() {
+        "its node was lost"
+    } else if writers.any(|writer| writer.id == task.id) {
         "its node was down when the task had to stop: if that host still runs, the data may get two writers"
     } else {
         "its node was down when the task had to stop"
@@ -237,8 +240,20 @@ impl Pass<'_> {
     }
 }
 
-/// Whether a task was told to stop while its node is down. No agent will report its end, and the service would
-/// wait for ever. If the node comes back, its agent finds that the task is not wanted, and stops it.
-fn is_lost(task: &Task) -> bool {
-    task.is_live() && task.desired > TaskState::Running
+/// Whether a task on a node that is down is given up. No agent will report its end, and the service would wait for ever.
+/// If the node comes back, its agent finds that the task has ended, and stops it.
+fn is_lost(state: &State, task: &Task) -> bool {
+    let node = task.node.as_ref().and_then(|id| state.node(id));
+    // The next run of the job would overlap this one.
+    let may_still_work = || {
+        node.is_some_and(Node::host_answers)
+            && work::counts_starts(state, task)
+            && state
+                .service(&task.service)
+                .is_some_and(|job| !job.removing)
+    };
+    task.is_live()
+        && (task.desired > TaskState::Running || work::is_counted_start(state, task))
+        && !is_awaited(state, task)
+        && !may_still_work()
 }

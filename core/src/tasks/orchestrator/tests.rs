@@ -1,3 +1,4 @@
+mod counted_starts;
 mod displaced;
 mod modes;
 mod restarts;

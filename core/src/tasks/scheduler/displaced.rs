@@ -6,7 +6,7 @@ use super::filter::meets_constraints;
 use crate::model::{Availability, Node, NodeState, NoticeKind, Operation, Task, TaskState};
 use crate::rules::placement::is_exempt_from_drain;
 use crate::rules::volume::may_run_on;
-use crate::rules::work::is_work;
+use crate::rules::work::{is_counted_start, is_work};
 use crate::state::State;
 
 /// Why a task must leave its node, whose host name some reasons contain.
@@ -46,6 +46,17 @@ impl fmt::Display for Displacement<'_> {
 
 /// Why a live task must be replaced because of its node; `None` if it may stay.
 pub(crate) fn displacement<'a>(state: &'a State, task: &Task) -> Option<Displacement<'a>> {
+    let may_run = |cause: &Displacement<'_>| match cause {
+        Displacement::Removed => false,
+        // What the node has reported last may be outdated.
+        Displacement::Down(_) => true,
+        _ => task.may_have_started(),
+    };
+    // A replacement would repeat the work against its restart policy.
+    reason_to_leave(state, task).filter(|cause| !(may_run(cause) && is_counted_start(state, task)))
+}
+
+fn reason_to_leave<'a>(state: &'a State, task: &Task) -> Option<Displacement<'a>> {
     let id = task.node.as_ref()?;
     let Some(node) = state.node(id) else {
         return Some(Displacement::Removed);

@@ -30,7 +30,7 @@
 //! | a wall clock is set back | nothing is repeated; the cluster's clock approaches it slowly |
 //! | the zone's clock skips or repeats an hour | see [`Calendar::next`] |
 //! | a run hangs, or finds no node | later due times are counted as skipped until its time limit ends it |
-//! | the node of a task is lost | another node repeats the task within the same run |
+//! | the node of a task is lost | the task fails, and only its restart policy repeats it (`rules/work.rs`) |
 //! | the job is changed during a run | started tasks finish; a run without such a task continues with the new version |
 //! | the schedule is changed, or the job is scaled up from zero | earlier due times do not count |
 //! | a deployment holds back its new version | it runs the old one; a new job does not run, and its due times do not count |

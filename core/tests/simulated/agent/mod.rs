@@ -133,10 +133,11 @@ impl Agent {
             if is_managed {
                 container.observe(self.connected);
             }
-            let may_start = |container: &Container, cause| {
+            let decide = |container: &Container, cause| {
                 local_start::decide(&container.task, cause, contact, container.evidence)
-                    == StartDecision::Start
             };
+            let may_start =
+                |container: &Container, cause| decide(container, cause) == StartDecision::Start;
             if is_managed && container.must_stop() {
                 if !container.state.is_terminal() {
                     container.stop(now, self.stop_time);
@@ -146,8 +147,12 @@ impl Agent {
             } else if !is_managed {
                 // Nothing starts without the daemon and the engine.
             } else if container.is_interrupted {
-                if may_start(container, StartCause::Shutdown) {
-                    container.begin_again(now);
+                match decide(container, StartCause::Shutdown) {
+                    StartDecision::Start => container.begin_again(now),
+                    StartDecision::Fail => {
+                        container.fail(TaskState::Failed, local_start::INTERRUPTED, now)
+                    }
+                    StartDecision::AskManagers | StartDecision::Hold => {}
                 }
             } else if container.state.is_terminal() {
                 if may_start(container, StartCause::Exit) && container.is_due_again(now) {

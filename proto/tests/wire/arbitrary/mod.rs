@@ -355,6 +355,7 @@ pub(crate) fn task() -> impl Strategy<Value = Task> {
             interruption: (slot > 1).then(|| slot.to_string()),
             may_start_alone: None,
             succession: (slot % 3 == 0).then_some(swarmlet_core::model::Succession::StartsFresh),
+            counts_starts: false,
             primary_check: None,
             dependencies: (slot % 2 == 0).then_some(DependencyState::Unavailable),
             volume_identities: [(service_name.clone(), slot.to_string())].into(),

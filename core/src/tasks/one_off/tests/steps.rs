@@ -320,9 +320,14 @@ fn a_step_follows_its_service_from_a_lost_node() {
     world.settle();
     world.run_all();
     world.update(1, |spec| spec.pre_start = vec![command("migrate")]);
-    world.settle();
-    reach(&mut world, FIRST, TaskState::Running);
-    let id = task_of(&world, FIRST).node.unwrap();
+    world.settle_with(&Default::default(), |command| {
+        !matches!(command, Command::AssignTask { .. })
+    });
+    let id = world
+        .members()
+        .into_iter()
+        .find_map(|task| task.node)
+        .unwrap();
     let lost = Some(id.clone());
     let (state, message) = (NodeState::Down, String::new());
     world.ok(Command::ReportNode { id, state, message });

@@ -59,6 +59,7 @@ fn watches() -> Vec<Box<dyn Watch>> {
         Box::<work::DueTimes>::default(),
         Box::<work::HoldsWait>::default(),
         Box::<work::RemovedSteps>::default(),
+        Box::<work::StartsOnce>::default(),
         Box::<work::WholeWork>::default(),
     ]
 }

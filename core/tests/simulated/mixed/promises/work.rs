@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use swarmlet_core::model::{
-    Availability, DeploymentState, JobOutcome, NodeState, OperationId, ServiceId, Task, TaskId,
-    TaskState, Timestamp, Version,
+    Availability, DeploymentState, JobOutcome, NodeState, OperationId, RestartCondition, ServiceId,
+    Task, TaskId, TaskState, Timestamp, Version,
 };
 
 use super::{Breach, Sight, Watch, image};
@@ -142,13 +142,37 @@ impl Watch for RemovedSteps {
     }
 }
 
+/// A job without restarts starts at most one container for each slot of a run, whatever happens to its node.
+#[derive(Default)]
+pub(super) struct StartsOnce(BTreeSet<(Work, String)>);
+
+impl Watch for StartsOnce {
+    fn look(&mut self, sight: &Sight<'_>, breaches: &mut Vec<Breach>) {
+        for task in sight.reached(TaskState::Starting) {
+            let service = sight.state.service(&task.service);
+            let is_single = service.is_some_and(|service| service.spec.mode.is_job())
+                && task.spec.restart.condition() == RestartCondition::None
+                && !task.spec.is_loader();
+            let work = (task.service.clone(), task.spec_version);
+            if is_single && !self.0.insert((work, task.place())) {
+                let text = format!("{} starts again", task.name());
+                breaches.push(Breach::new("a job without restarts starts once", text));
+            }
+        }
+    }
+
+    fn rewind(&mut self) {
+        self.0.clear();
+    }
+}
+
 const WHOLE: &str = "no success for work that was cut short";
 
 /// A run of a job.
 type Work = (ServiceId, Version);
 
-/// Work succeeds only if a container has done all of it. It is begun again only if its node was lost or drained, as the
-/// manual says.
+/// Work succeeds only if a container has done all of it. A job with restarts is begun again only if its node was lost or
+/// drained, as the manual says.
 #[derive(Default)]
 pub(super) struct WholeWork {
     /// Why the leader has stopped each task.
