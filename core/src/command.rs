@@ -291,6 +291,13 @@ pub enum Command {
         /// The complete new specification.
         spec: Box<ServiceSpec>,
     },
+    /// Lets the tasks of a service start without the files of a [host path](crate::host_paths).
+    ReleaseHostPath {
+        /// The service.
+        id: ServiceId,
+        /// The record that the proposer saw.
+        path: Box<crate::model::HostPath>,
+    },
     /// Changes the number of a service's tasks by the autoscaler's decision.
     Autoscale {
         /// The service.

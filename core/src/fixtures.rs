@@ -78,6 +78,7 @@ pub fn cluster() -> Cluster {
         next_raft_id: 1,
         incarnation: 0,
         removals: 0,
+        unused_host_paths: Vec::new(),
         host_scaling: None,
         is_backup_key_shown: false,
         backup_key: None,

@@ -238,6 +238,7 @@ fn first_cluster(
         next_raft_id: FIRST_RAFT_ID + 1,
         incarnation: 0,
         removals: 0,
+        unused_host_paths: Vec::new(),
         host_scaling: None,
         is_backup_key_shown: false,
         backup_key: None,

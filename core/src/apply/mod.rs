@@ -20,6 +20,7 @@ mod file;
 mod format_1;
 mod gate;
 mod history;
+mod host_path;
 mod image;
 mod job_run;
 mod members;
@@ -200,6 +201,7 @@ fn one(state: &mut State, change: Change, command: &Command) -> Outcome {
             state: reached,
             message,
         } => update::end(state, change, id, *expected, *reached, message),
+        Command::ReleaseHostPath { id, path } => host_path::release(state, id, path),
         Command::NoteFailedRequests { id, found } => {
             service::note_failed_requests(state, id, found)
         }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::{Change, Outcome, Rejection, file, job_run, network};
+use super::{Change, Outcome, Rejection, file, host_path, job_run, network};
 use crate::changed::Changed;
 use crate::model::{
     Conflict, FailedRequests, PortMode, PortSpec, Protocol, Scaling, Service, ServiceId,
@@ -43,6 +43,7 @@ pub(super) fn create(
     let addresses = network::addresses(state, &spec, &[])?;
     let waiting = spec.has_prerequisites();
     let runs = job_run::initial(&spec, change);
+    let host_paths = host_path::inherit(state, &spec.name);
     let service = Service {
         gate: None,
         former_ports: rules::handover::former_ports(state, None, &spec.ports),
@@ -64,6 +65,7 @@ pub(super) fn create(
         waiting,
         removing: false,
         is_retained: false,
+        host_paths,
         restored_volumes: Vec::new(),
         stack_rollback_version: None,
         restarts: ServiceRestarts::default(),
@@ -135,6 +137,7 @@ pub(super) fn delete(state: &mut State, change: Change, id: &ServiceId) -> Outco
     }
     let empty_volumes = service.primary.empty_volumes.clone();
     let mut changed = super::primary::mark_partial(state, change, &empty_volumes, true);
+    changed.extend(host_path::bequeath(state, id));
     state.services.remove(id);
     changed.push(Changed::Service(id.clone()));
     Ok(changed)

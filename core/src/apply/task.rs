@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::{Change, Outcome, Rejection, failure, operation, release, restarts, slot_data, volume};
+use super::{
+    Change, Outcome, Rejection, failure, host_path, operation, release, restarts, slot_data, volume,
+};
 use crate::changed::Changed;
 use crate::command::NewTask;
 use crate::model::{
@@ -289,6 +291,7 @@ pub(super) fn report(
     if !before.state.is_terminal() {
         changed.extend(restarts::note(state, change, id, &before));
         changed.extend(slot_data::note(state, id));
+        changed.extend(host_path::note(state, id));
     }
     Ok(changed)
 }

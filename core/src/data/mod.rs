@@ -7,6 +7,7 @@ pub mod cleanup;
 pub mod data_warnings;
 pub mod evacuation;
 pub mod files;
+pub mod host_paths;
 pub mod images;
 pub(crate) mod inner_volumes;
 pub mod losses;

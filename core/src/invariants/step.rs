@@ -48,7 +48,7 @@ pub(super) fn versions(before: &State, after: &State) -> Result<(), Violation> {
     Ok(())
 }
 
-/// Records of failed requests, of restarts, of roles and of the counts of a release are the only changes that keep the version.
+/// Records of failed requests, of restarts, of roles, of changed files and of the counts of a release are the only changes that keep the version.
 fn with_counts_of<'a>(old: &'a Service, new: &Service) -> Cow<'a, Service> {
     let mut old = Cow::Borrowed(old);
     if old.primary != new.primary {
@@ -56,6 +56,10 @@ fn with_counts_of<'a>(old: &'a Service, new: &Service) -> Cow<'a, Service> {
     }
     if old.restarts != new.restarts {
         old.to_mut().restarts.clone_from(&new.restarts);
+    }
+    if (old.has_slot_data, &old.host_paths) != (new.has_slot_data, &new.host_paths) {
+        old.to_mut().has_slot_data = new.has_slot_data;
+        old.to_mut().host_paths.clone_from(&new.host_paths);
     }
     if old.failed_requests != new.failed_requests {
         old.to_mut()

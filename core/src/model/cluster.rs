@@ -57,6 +57,9 @@ pub struct Cluster {
     /// Absent until the leader has decided about the number of hosts.
     #[serde(skip)]
     pub host_scaling: Option<HostScaling>,
+    /// The [`host_paths`](crate::host_paths) of removed services, oldest first.
+    #[serde(skip)]
+    pub unused_host_paths: Vec<super::HostPath>,
 }
 
 impl Cluster {

@@ -27,6 +27,7 @@ mod file;
 mod file_template;
 mod forward;
 mod gate;
+mod host_path;
 mod host_scaling;
 mod id;
 mod image;
@@ -126,6 +127,8 @@ pub use file::{Content, Delivered, FileKind, FileReference, FileSpec, StoredFile
 pub use file_template::{FilePart, InvalidFileTemplate, file_template};
 pub use forward::{Forward, InvalidForward};
 pub use gate::{Gate, Milestone, Prerequisite};
+pub use host_path::HostPath;
+pub(crate) use host_path::MountedPath;
 pub use host_scaling::{HostPhase, HostScaling, ScaleHosts};
 pub use id::{
     ClusterId, DeploymentId, FileId, InvalidId, NetworkId, NodeId, OperationId, ServiceId, TaskId,

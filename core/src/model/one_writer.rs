@@ -45,7 +45,7 @@ impl Mount {
 
     /// Whether a task on another node may use the same data: the volume has a driver or options such as `type=nfs`, or
     /// the path may belong to a network file system.
-    fn may_be_shared(&self) -> bool {
+    pub(super) fn may_be_shared(&self) -> bool {
         let is_everywhere = match self.kind {
             MountKind::Bind => !self.is_of_the_host(),
             MountKind::Volume => !is_local(self),
@@ -143,7 +143,7 @@ impl Task {
     }
 
     /// Replaces the placeholders that shared data may have.
-    fn expand(&self, text: &str) -> String {
+    pub(super) fn expand(&self, text: &str) -> String {
         let parts = template(text).unwrap_or_default().into_iter();
         let parts = parts.map(|part| match part {
             Part::Text(text) => text.into_owned(),

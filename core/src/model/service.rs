@@ -95,6 +95,9 @@ pub struct Service {
     /// The latest [`spec_version`](Self::spec_version) that came from a rollback of its stack.
     #[serde(skip)]
     pub stack_rollback_version: Option<Version>,
+    /// The paths in which its single writers have changed files: see [`host_paths`](crate::host_paths).
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub host_paths: Vec<super::HostPath>,
     /// How often its tasks were restarted.
     #[serde(skip)]
     pub restarts: ServiceRestarts,

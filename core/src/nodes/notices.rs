@@ -72,7 +72,8 @@ fn availability(state: &State, node: &Node, kind: NoticeKind) -> Availability {
             .filter(|other| other.is_ready() && other.id != node.id)
     };
     let warned = 1 + others().filter(|other| other.noticed().is_some()).count();
-    let has_data = state.volumes().any(|volume| volume.node == node.id);
+    let has_data = state.volumes().any(|volume| volume.node == node.id)
+        || crate::host_paths::on_node(state, node).next().is_some();
     let has_refuge = others().any(|other| other.spec.availability == Availability::Active);
     match kind {
         // Spot instances of one pool are warned together, and most of them stay. Tasks must still have a place to start.

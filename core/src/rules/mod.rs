@@ -20,6 +20,7 @@ pub(crate) mod file;
 pub(crate) mod format_1;
 pub(crate) mod guards;
 pub(crate) mod handover;
+pub(crate) mod host_paths;
 pub(crate) mod kept_ports;
 mod marks;
 pub(crate) mod members;

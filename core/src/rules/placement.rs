@@ -20,6 +20,8 @@ pub(crate) enum Obstacle {
     NoNetwork,
     /// Another node has the data of a volume.
     Volume,
+    /// Another node has the files of a host path.
+    HostPath,
     /// The reservations do not fit.
     Resources,
     /// A port of the task is already in use.
@@ -35,6 +37,7 @@ impl fmt::Display for Obstacle {
             Self::NotAvailable => "not available for new tasks",
             Self::NoNetwork => "container network unavailable",
             Self::Volume => "volume on another node",
+            Self::HostPath => "host path on another node",
             Self::Resources => "insufficient resources",
             Self::HostPort => "host-mode port already in use",
             // This is Docker's exact text, including its grammar, because scripts search for it.
@@ -56,6 +59,9 @@ pub(crate) fn check(state: &State, node: &Node, task: &Task) -> Result<(), Obsta
     }
     if !volume::may_run_on(state, &node.id, task) {
         return Err(Obstacle::Volume);
+    }
+    if super::host_paths::elsewhere(state, &node.id, task).is_some() {
+        return Err(Obstacle::HostPath);
     }
     let load = state.load(&node.id);
     fits(node, &load, load.of_service(&task.service), task)

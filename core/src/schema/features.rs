@@ -28,6 +28,12 @@ pub const FEATURES: &[Feature] = &[
         schema: crate::rules::STACK_INSTANCES,
         is_used: |asked| matches!(asked, Asked::Command(Command::StepStack(_))),
     },
+    // Only managers see it, and only a service with such a record gets it.
+    Feature {
+        name: "the release of a host path",
+        schema: crate::rules::host_paths::SCHEMA,
+        is_used: |asked| matches!(asked, Asked::Command(Command::ReleaseHostPath { .. })),
+    },
     LIVE_BACKUPS,
     PROPERTIES,
     Feature {

@@ -1,5 +1,7 @@
 //! An image's `VOLUME` and a writable file pass to the next task of their slot, and a database gets a named volume.
 
+use std::fs;
+
 use swarmlet_integration_tests::{Host, LAST_RELEASE, released_program, swarmlet_binary};
 
 use crate::cluster::{Cluster, script};
@@ -120,12 +122,22 @@ fn the_data_of_the_last_releases_tasks_passes_on() {
         host,
         "add shop_app one; add shop_db one; inside shop_app 'echo changed >>/app.db'",
     );
+    // A path below /tmp would tie no task.
+    let path = format!("/var/tmp/{}-old", cluster.hosts.run_name());
+    fs::create_dir(&path).unwrap();
+    let create = format!(
+        "service create --name writer --mount type=bind,source={path},target=/data 127.0.0.1:9/cache:1"
+    );
+    run(host, &old, &create).unwrap();
+    on(host, "add writer one");
     let before = cluster.started().unwrap();
     switch(&cluster, host, &new).unwrap();
     on(
         host,
-        "soon lists 'shop_db.1.var.lib.mysql .*current'; s stack deploy shop",
+        r"soon lists 'shop_db.1.var.lib.mysql .*current'; s stack deploy shop
+        is_tied() { s service inspect --format json writer | grep HostPaths; }; soon is_tied",
     );
+    fs::remove_dir_all(&path).unwrap();
     assert_eq!(cluster.started().unwrap(), before);
     on(
         host,

@@ -7,6 +7,7 @@ mod by_hand;
 pub(crate) mod containers;
 mod cp;
 mod exec;
+mod host_paths;
 mod joining;
 mod leader;
 mod leave;

@@ -37,6 +37,7 @@ pub(crate) fn cluster() -> Cluster {
         next_raft_id: 2,
         incarnation: 0,
         removals: 0,
+        unused_host_paths: Vec::new(),
         host_scaling: None,
         is_backup_key_shown: false,
         backup_key: None,

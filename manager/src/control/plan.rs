@@ -58,6 +58,12 @@ pub(super) async fn changes(
         if let Change::UpdateService { spec, .. } = &change {
             if keeps_data {
                 losses::of_spec(state, spec, &new_files, false)?;
+            } else if let Some(service) = state
+                .service_named(&spec.name)
+                .filter(|_| request.stack.is_none())
+            {
+                let release = swarmlet_core::losses::Request::ReleaseHostPaths(service, spec);
+                warnings.extend(losses::check(state, release)?);
             }
             warnings.extend(ports::access_warnings(state, &**spec));
             if request.stack.is_none() {

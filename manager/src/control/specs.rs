@@ -15,7 +15,7 @@ use tokio::time::timeout;
 use tonic::{Code, Status};
 
 use super::images::Images;
-use super::{ControlService, losses, ports, required, resolve, services, volumes};
+use super::{ControlService, losses, ports, required, resolve, services};
 use crate::aws;
 
 /// STS answers within tenths of a second, and one request may have many services.
@@ -65,7 +65,6 @@ impl ControlService {
         images.set(&mut spec);
         defaults::choose(state, None, &mut spec);
         let mut warnings = images.warnings;
-        warnings.extend(volumes::warning(state, &spec));
         warnings.extend(self::warnings(state, &spec)?);
         warnings.extend(ports::warnings(state, &spec));
         Ok((spec, warnings))

@@ -8,7 +8,7 @@ use swarmlet_core::state::State;
 
 use crate::access;
 
-use super::{node_removal, resolve, services, volumes};
+use super::{node_removal, resolve, services};
 
 fn node(id: u128, hostname: &str, state: NodeState, raft_id: Option<u64>) -> Node {
     let role = match raft_id {
@@ -137,6 +137,7 @@ fn no_credentials_are_shown() {
         prefers_start_first: false,
         has_slot_data: false,
         is_retained: false,
+        host_paths: Vec::new(),
         restored_volumes: Vec::new(),
         stack_rollback_version: None,
         restarts: swarmlet_core::model::ServiceRestarts::default(),
@@ -171,7 +172,6 @@ fn replicas_that_share_a_volume_are_no_surprise() {
         spec.mode = ServiceMode::Replicated { replicas };
         spec.task.containers[0].mounts = vec![mount(source)];
         let mut warnings = super::specs::warnings(&State::default(), &spec).unwrap();
-        warnings.extend(volumes::warning(&State::default(), &spec));
         let warning = warnings.pop();
         assert_eq!(warnings, [""; 0]);
         match (&warning, expected) {
@@ -188,33 +188,4 @@ fn replicas_that_share_a_volume_are_no_surprise() {
     check(2, "data", Some("source=data-{{.Task.Slot}}"));
     check(2, "data-{{.Task.Slot}}", None);
     check(2, "", None);
-}
-
-#[test]
-fn data_in_a_directory_of_a_node_is_no_surprise() {
-    let check = |nodes: u128, edit: &dyn Fn(&mut ServiceSpec), expected: bool| {
-        let nodes = (1..=nodes).map(|id| node(id, "a", NodeState::Ready, None));
-        let nodes = nodes.collect();
-        let state = State::restore(Version(1), None, nodes, Vec::new(), Vec::new(), Vec::new());
-        let mut spec = spec("a", None);
-        spec.task.containers[0].mounts = vec![Mount {
-            kind: MountKind::Bind,
-            source: "/srv/db".to_owned(),
-            target: "/data".to_owned(),
-            read_only: false,
-            options: MountOptions::default(),
-        }];
-        edit(&mut spec);
-        let warning = volumes::warning(&state, &spec).unwrap_or_default();
-        assert_eq!(warning.contains("writes to /srv/db on its node"), expected);
-    };
-    check(2, &|_| {}, true);
-    check(1, &|_| {}, false);
-    let tie = |spec: &mut ServiceSpec| {
-        let constraint = "node.hostname==host1".parse().unwrap();
-        spec.task.placement.constraints.push(constraint);
-    };
-    check(2, &tie, false);
-    let read = |spec: &mut ServiceSpec| spec.task.containers[0].mounts[0].read_only = true;
-    check(2, &read, false);
 }

@@ -1,13 +1,14 @@
 //! Turns a client's change of a service into a command, and tells the client what to wait for.
 
 use swarmlet_core::command::Command;
+use swarmlet_core::losses::{Request, release_host_paths};
 use swarmlet_core::model::UpdateStatus;
 use swarmlet_core::state::State;
 use swarmlet_proto::v1;
 use tonic::Status;
 
 use super::images::Images;
-use super::{ControlService, expected, ports, specs};
+use super::{ControlService, expected, losses, ports, specs};
 
 impl ControlService {
     pub(super) async fn update(
@@ -37,10 +38,19 @@ impl ControlService {
             {
                 warnings.extend(swarmlet_core::backup_schedule::mark_warnings(&spec));
             }
+            let mut releases = Vec::new();
+            if request.allow_data_loss {
+                warnings.extend(losses::check(
+                    state,
+                    Request::ReleaseHostPaths(service, &spec),
+                )?);
+                releases = release_host_paths(state, service, &spec);
+            }
             let told = (
                 service.id.to_string(),
                 earlier.map(|status| status.started_at.0),
                 warnings,
+                releases,
             );
             // Nothing is written for an equal specification, because most deployments of a stack change few services.
             // It does continue a paused update.
@@ -56,8 +66,12 @@ impl ControlService {
             Ok((Some(command), told))
         };
         let _admitting = self.admitting.lock().await;
-        let (effect, (id, earlier_update_ms, warnings)) =
+        let (mut effect, (id, earlier_update_ms, warnings, releases)) =
             self.change(request.expected, make).await?;
+        // Only now, so that a refused update releases nothing.
+        for release in releases {
+            effect.version = self.propose(release).await?;
+        }
         Ok(v1::UpdateServiceResponse {
             version: effect.version.0,
             id,

@@ -1,8 +1,8 @@
 //! Converts the cluster, including secrets that must never be printed.
 
 use swarmlet_core::model::{
-    AwsTrust, BackupKey, Cidr, Cluster, ClusterSpec, HostPhase, HostScaling, JoinSecret, Leader,
-    RootCa, ScaleHosts,
+    AwsTrust, BackupKey, Cidr, Cluster, ClusterSpec, HostPath, HostPhase, HostScaling, JoinSecret,
+    Leader, RootCa, ScaleHosts,
 };
 
 use super::Malformed;
@@ -11,7 +11,7 @@ use crate::v1;
 
 record!(Cluster {
     id, version, spec, root_ca, worker_secret, manager_secret, schema, next_raft_id, incarnation,
-    removals, is_backup_key_shown, backup_key, returning, host_scaling;
+    removals, is_backup_key_shown, backup_key, returning, host_scaling, unused_host_paths;
     created_at = created_at_ms
 });
 record!(ClusterSpec {
@@ -27,6 +27,7 @@ record!(AwsTrust {
     worker_roles
 });
 record!(BackupKey { text });
+record!(HostPath { service, path, hostname, address, released; node = node_id });
 record!(HostScaling { phase, capacity, leaving, reason; since = since_ms });
 mirrored!(HostPhase {
     Steady,
@@ -38,6 +39,7 @@ mirrored!(HostPhase {
 mirrored!(ScaleHosts { Grow, Both });
 nested!(
     AwsTrust,
+    HostPath,
     HostScaling,
     BackupKey,
     ClusterSpec,

@@ -280,6 +280,10 @@ impl From<&Command> for v1::Command {
             }),
             Command::StepJob(step) => Kind::StepJob(step.into()),
             Command::NotePrimary(note) => Kind::NotePrimary((&**note).into()),
+            Command::ReleaseHostPath { id, path } => Kind::ReleaseHostPath(v1::ReleaseHostPath {
+                id: id.to_string(),
+                path: Some(path.as_ref().into()),
+            }),
             Command::NoteFailedRequests { id, found } => {
                 Kind::NoteFailedRequests(v1::NoteFailedRequests {
                     id: id.to_string(),
@@ -518,6 +522,10 @@ impl TryFrom<Kind> for Command {
             },
             Kind::StepJob(m) => Self::StepJob(m.try_into()?),
             Kind::NotePrimary(m) => Self::NotePrimary(Box::new(m.try_into()?)),
+            Kind::ReleaseHostPath(m) => Self::ReleaseHostPath {
+                id: id("id", &m.id, ServiceId::parse)?,
+                path: Box::new(required("path", m.path)?),
+            },
             Kind::NoteFailedRequests(m) => Self::NoteFailedRequests {
                 id: id("id", &m.id, ServiceId::parse)?,
                 found: Box::new(required("found", m.found)?),

@@ -132,6 +132,9 @@ const LATER: &[(u32, &Path)] = &[
     (6, &[4, 600, 701]),
     // services.restarts. It has no feature: `apply` counts only once schema 6 is in use.
     (6, &[4, 990]),
+    // services.host_paths and cluster.unused_host_paths. `apply` sets them only once schema 7 is in use.
+    (7, &[4, 1140]),
+    (7, &[2, 1140]),
     // tasks.restart.in_place, which only the files of a node have
     (6, &[5, 13, 990]),
     // networks.spec.mtu

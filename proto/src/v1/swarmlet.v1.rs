@@ -3009,6 +3009,8 @@ pub struct Service {
     pub failed_requests: ::core::option::Option<FailedRequests>,
     #[prost(bool, tag = "590")]
     pub is_retained: bool,
+    #[prost(message, repeated, tag = "1140")]
+    pub host_paths: ::prost::alloc::vec::Vec<HostPath>,
     #[prost(message, repeated, tag = "591")]
     pub restored_volumes: ::prost::alloc::vec::Vec<RestoredVolume>,
     #[prost(uint64, optional, tag = "592")]
@@ -3576,6 +3578,21 @@ pub struct Task {
     #[prost(message, repeated, tag = "400")]
     pub networks: ::prost::alloc::vec::Vec<TaskNetwork>,
 }
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct HostPath {
+    #[prost(string, tag = "1")]
+    pub service: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub path: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub node_id: ::prost::alloc::string::String,
+    #[prost(string, tag = "4")]
+    pub hostname: ::prost::alloc::string::String,
+    #[prost(string, tag = "5")]
+    pub address: ::prost::alloc::string::String,
+    #[prost(uint64, optional, tag = "6")]
+    pub released: ::core::option::Option<u64>,
+}
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct TaskStatus {
     #[prost(enumeration = "TaskState", tag = "1")]
@@ -3935,6 +3952,8 @@ pub struct Cluster {
     pub backup_key: ::core::option::Option<BackupKey>,
     #[prost(message, optional, tag = "480")]
     pub host_scaling: ::core::option::Option<HostScaling>,
+    #[prost(message, repeated, tag = "1140")]
+    pub unused_host_paths: ::prost::alloc::vec::Vec<HostPath>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 #[prost(skip_debug)]
@@ -13234,7 +13253,7 @@ pub struct Proposal {
 pub struct Command {
     #[prost(
         oneof = "command::Kind",
-        tags = "1, 2, 3, 160, 4, 620, 120, 230, 150, 460, 485, 151, 152, 459, 10, 11, 12, 13, 14, 15, 16, 40, 800, 801, 802, 400, 401, 450, 451, 452, 453, 500, 140, 141, 100, 101, 102, 700, 701, 20, 21, 22, 23, 590, 24, 25, 26, 600, 440, 441, 1100, 340, 380, 520, 803, 900, 901, 902, 903, 904, 970, 30, 31, 32, 33, 34, 35, 36, 60, 61, 62, 63"
+        tags = "1, 2, 3, 160, 4, 620, 120, 230, 150, 460, 485, 151, 152, 459, 10, 11, 12, 13, 14, 15, 16, 40, 800, 801, 802, 400, 401, 450, 451, 452, 453, 500, 140, 141, 100, 101, 102, 700, 701, 20, 21, 22, 23, 590, 24, 25, 26, 600, 440, 441, 1100, 340, 380, 520, 1140, 803, 900, 901, 902, 903, 904, 970, 30, 31, 32, 33, 34, 35, 36, 60, 61, 62, 63"
     )]
     pub kind: ::core::option::Option<command::Kind>,
 }
@@ -13351,6 +13370,8 @@ pub mod command {
         StepRelease(super::ReleaseStep),
         #[prost(message, tag = "520")]
         NoteFailedRequests(super::NoteFailedRequests),
+        #[prost(message, tag = "1140")]
+        ReleaseHostPath(super::ReleaseHostPath),
         #[prost(message, tag = "803")]
         Autoscale(super::AutoscaleService),
         #[prost(message, tag = "900")]
@@ -13767,6 +13788,13 @@ pub struct AutoscaleService {
     pub replicas: u32,
     #[prost(string, tag = "4")]
     pub reason: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReleaseHostPath {
+    #[prost(string, tag = "1")]
+    pub id: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "2")]
+    pub path: ::core::option::Option<HostPath>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct NoteFailedRequests {

@@ -50,6 +50,7 @@ const fn variants() -> usize {
             | Command::ChangeImages(_)
             | Command::ReportVolumes(_)
             | Command::UseVolume(_)
+            | Command::ReleaseHostPath { .. }
             | Command::RemoveVolumeCopy(_)
             | Command::RemoveVolume { .. }
             | Command::PutNotifier(_)
@@ -96,7 +97,7 @@ const fn variants() -> usize {
             | Command::KeepTask { .. } => {}
         }
     }
-    72
+    73
 }
 
 #[test]

@@ -13,6 +13,7 @@
 //! | a service is created, changed or rolled back | it discards an anonymous volume, or writes to the database of another stack | that data; two writers |
 //! | … in a preview, or beside one | the preview would write to files or a device that another service uses | |
 //! | a service is rebalanced | it discards an anonymous volume | |
+//! | an update releases a host path | | its files |
 //! | services are removed | | their anonymous volumes |
 //! | a stack is removed with its volumes | | the volumes that it has created |
 //! | a backup set is removed | another set or an operation needs it | the last backups in it |
@@ -31,6 +32,7 @@
 mod backups;
 mod nodes;
 mod previews;
+mod releases;
 mod restores;
 mod stack_removal;
 pub(crate) mod stacks;
@@ -41,10 +43,12 @@ use super::{
     anonymous_data, data_warnings, inner_volumes, operations, slot_data, untied_writers, volumes,
 };
 use crate::backup_sets::BackupSet;
+use crate::host_paths;
 use crate::model::{NodeId, Operation, Service, ServiceSpec, Timestamp, printable};
 use crate::state::State;
 
 pub use nodes::{NodeAction, unnamed_data};
+pub use releases::release_host_paths;
 pub use restores::PresentFiles;
 
 /// What a user asks for.
@@ -64,6 +68,8 @@ pub enum Request<'a> {
     EditService(&'a ServiceSpec),
     /// A service of a preview gets this specification. `PutService` follows.
     PutInPreview(&'a ServiceSpec),
+    /// `service update --allow-data-loss` gives a service this specification, and may release its host paths.
+    ReleaseHostPaths(&'a Service, &'a ServiceSpec),
     /// `service rebalance`.
     Rebalance(&'a Service),
     /// `service rm` and `stack rm`, with names or identifiers.
@@ -178,6 +184,11 @@ pub fn assess(state: &State, request: Request<'_>) -> Result<Vec<Loss>, Refusal>
             RefusalKind::AnonymousData
                 .refuse(refusal.filter(moves))
                 .map(|()| Vec::new())
+        }
+        Request::ReleaseHostPaths(service, spec) => {
+            let places = releases::given_up(state, service, spec).map(host_paths::place);
+            let texts = places.map(|place| format!("{place}: they stay there, and its next task may start on another node without them"));
+            Ok(texts.map(|text| LossKind::Data.unnamed(text)).collect())
         }
         Request::RemoveServices(names) => Ok(remove_services(state, names)),
         Request::RemoveStack(name) => Ok(stack_removal::left_behind(state, name)),

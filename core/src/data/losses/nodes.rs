@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 
 use super::{Loss, LossKind, Refusal, RefusalKind};
-use crate::model::{Node, Task, Volume, printable};
+use crate::host_paths;
+use crate::model::{HostPath, Node, Task, Volume, printable};
 use crate::state::State;
 use crate::{inner_volumes, volumes};
 
@@ -40,6 +41,7 @@ pub(super) fn assess(
     };
     let mut losses = Vec::new();
     for node in nodes {
+        losses.extend(host_paths::on_node(state, node).map(|record| tied_path(record, action)));
         if action == NodeAction::Remove {
             let held = state
                 .volumes()
@@ -136,6 +138,16 @@ fn removed(state: &State, volume: &Volume, node: &Node, replicated: &BTreeSet<St
     LossKind::Unavailable.of(name, text)
 }
 
+fn tied_path(record: &HostPath, action: NodeAction) -> Loss {
+    let (place, advice) = (host_paths::place(record), host_paths::advice(record));
+    if action == NodeAction::EndCluster {
+        return LossKind::Note.unnamed(format!("{place}, where they remain"));
+    }
+    LossKind::Unavailable.unnamed(format!(
+        "{place}, so it cannot run without that node: {advice}"
+    ))
+}
+
 fn left_behind(volume: &Volume, node: &Node, action: NodeAction) -> Loss {
     let (name, host) = (&volume.name, &node.description.hostname);
     let advice = match action {
@@ -162,7 +174,7 @@ fn left_behind(volume: &Volume, node: &Node, action: NodeAction) -> Loss {
 /// The data outside named volumes that a task leaves behind when it moves to another node.
 #[must_use]
 pub fn unnamed_data(task: &Task, node: &Node) -> Vec<Loss> {
-    let (name, host) = (task.name(), &node.description.hostname);
+    let name = task.name();
     let lost = unnamed_paths(task, node).into_iter().map(|path| {
         let path = printable(path);
         format!(
@@ -171,17 +183,7 @@ pub fn unnamed_data(task: &Task, node: &Node) -> Vec<Loss> {
             task.id
         )
     });
-    let moves = task.is_member() && task.is_live() && task.home.is_none();
-    let left = task.spec.written_paths().filter(|_| moves).map(|path| {
-        format!(
-            "task {name} writes to {}, which stays on {host}: unless that path is on shared storage, copy its contents \
-             to the task's next node",
-            printable(path)
-        )
-    });
-    lost.chain(left)
-        .map(|text| LossKind::Data.unnamed(text))
-        .collect()
+    lost.map(|text| LossKind::Data.unnamed(text)).collect()
 }
 
 /// The task of a global service has no successor on another node.
@@ -195,6 +197,9 @@ fn unnamed_paths<'a>(task: &'a Task, node: &Node) -> Vec<&'a str> {
 
 fn drain_question(state: &State, node: &Node) -> Option<Loss> {
     let has_data = |task: &&Task| {
+        if host_paths::node_of(state, task).is_some() {
+            return true;
+        }
         if task.volumes().is_empty() {
             return !unnamed_paths(task, node).is_empty();
         }

@@ -230,7 +230,8 @@ fn is_free(state: &State, group: &HostGroup, node: &Node) -> Result<(), String> 
             && scheduler::suits(node, &it.spec.task)
     };
     let has_path = tasks().any(|it| written_path(&it.spec).is_some())
-        || state.services().any(may_have_written);
+        || state.services().any(may_have_written)
+        || crate::host_paths::on_node(state, node).next().is_some();
     let is_unknown = node.description.runtime == RuntimeKind::Docker
         && volumes::current(state, &node.id).is_none();
     let kept = first([

@@ -159,10 +159,14 @@ fn location<'a>(state: &'a State, task: &'a Task) -> Option<&'a NodeId> {
     task.node
         .as_ref()
         .or_else(|| Some(&replicas::tied_volumes(state, task).next()?.node))
+        .or_else(|| Some(&crate::host_paths::node_of(state, task)?.id))
 }
 
 /// A move takes the other volumes of the task along.
 fn volume_move(state: &State, node: &Node, task: &Task) -> Option<(String, String)> {
+    if crate::host_paths::node_of(state, task).is_some() {
+        return None;
+    }
     let volumes: Vec<_> = replicas::tied_volumes(state, task)
         .map(|volume| volume.name.clone())
         .collect();

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use crate::host_paths;
 use crate::model::{Node, NodeId, Service, ServiceId, Task, TaskState, Timestamp, Volume};
 use crate::primary::{confirmed, node_of};
 use crate::random::tie;
@@ -45,7 +46,8 @@ pub(super) fn of<'a>(state: &'a State, service: &'a Service) -> Vec<Replica<'a>>
             .max_by_key(|task| task.created_at);
         let of_data = tied_volumes(state, member)
             .next()
-            .map(|volume| &volume.node);
+            .map(|volume| &volume.node)
+            .or_else(|| Some(&host_paths::node_of(state, member)?.id));
         Replica {
             name: member.name(),
             healthy: tasks().find(|task| {
@@ -180,7 +182,8 @@ pub(super) fn immovable_among<'a>(
         }) {
             return false;
         }
-        if tied_volumes(state, task).next().is_some() {
+        if tied_volumes(state, task).next().is_some() || host_paths::node_of(state, task).is_some()
+        {
             return true;
         }
         let place = others.iter_mut().find(|(other, load)| {

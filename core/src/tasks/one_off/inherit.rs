@@ -7,6 +7,7 @@ use crate::model::{
     MountKind, NAMESPACE_LABEL, NodeId, OneOff, OneOffCommand, Part, Placeholder, RestartCondition,
     RestartPolicy, Service, ServiceId, ServiceSpec, TaskSpec, VariablePart, variable,
 };
+use crate::rules::host_paths;
 use crate::state::State;
 
 /// The maximum length of a service's name.
@@ -120,6 +121,7 @@ pub(super) fn home<'a>(state: &'a State, parent: &Service) -> Option<&'a NodeId>
     let placed = tasks.filter_map(|task| Some((task, state.node(task.node.as_ref()?)?)));
     let (_, node) = placed
         .filter(|(_, node)| node.is_ready() && node.spec.availability == Availability::Active)
+        .filter(|(task, node)| host_paths::elsewhere(state, &node.id, task).is_none())
         .min_by_key(|(task, _)| (!task.is_member(), !task.is_live(), task.slot))?;
     Some(&node.id)
 }

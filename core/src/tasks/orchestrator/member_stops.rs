@@ -120,9 +120,13 @@ pub(crate) fn may_leave_node(
             | Displacement::Spare(_)
             | Displacement::Rebalance,
         ) => stop_obstacle(state, service, task, now).is_none(),
-        Some(Displacement::Removed | Displacement::Volume(_) | Displacement::Held(_)) | None => {
-            true
-        }
+        Some(
+            Displacement::Removed
+            | Displacement::Volume(_)
+            | Displacement::HostPath(_)
+            | Displacement::Held(_),
+        )
+        | None => true,
     }
 }
 

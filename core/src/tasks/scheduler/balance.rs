@@ -14,6 +14,7 @@ use super::displaced::is_displaced;
 use super::filter;
 use super::path;
 use crate::model::{Node, NodeState, Service, ServiceMode, Strategy, Task, TaskState, Timestamp};
+use crate::rules::host_paths::ties;
 use crate::rules::placement;
 use crate::state::{Load, State};
 
@@ -83,7 +84,7 @@ fn leaves<'a>(state: &'a State, service: &Service) -> Vec<Leaf<'a>> {
         if !runs || service.is_outdated(task) || is_displaced(state, task) {
             continue;
         }
-        if let Some(node) = &task.node {
+        if let Some(node) = task.node.as_ref().filter(|_| ties(state, task).is_empty()) {
             movable.entry(node).or_default().push(task);
             like = Some(task);
         }

@@ -3,7 +3,10 @@
 use std::fmt;
 
 use super::filter::meets_constraints;
-use crate::model::{Availability, Node, NodeState, NoticeKind, Operation, Task, TaskState};
+use crate::model::{
+    Availability, HostPath, Node, NodeState, NoticeKind, Operation, Task, TaskState,
+};
+use crate::rules::host_paths;
 use crate::rules::placement::is_exempt_from_drain;
 use crate::rules::volume::may_run_on;
 use crate::rules::work::{is_counted_start, is_work};
@@ -20,6 +23,8 @@ pub(crate) enum Displacement<'a> {
     Spare(&'a str),
     /// A user gave a volume up while the node was down, and another node has the new one.
     Volume(&'a str),
+    /// Another node has the files of a host path.
+    HostPath(&'a HostPath),
     /// An operation holds one of its volumes.
     Held(&'a Operation),
     Rebalance,
@@ -34,6 +39,7 @@ impl fmt::Display for Displacement<'_> {
             Self::Spare(name) => write!(f, "its host {name} is no longer needed"),
             Self::Constraint(name) => write!(f, "its node {name} does not meet the constraints"),
             Self::Volume(name) => write!(f, "its volume is no longer on {name}"),
+            Self::HostPath(record) => f.write_str(&crate::host_paths::place(record)),
             Self::Held(operation) => {
                 write!(f, "a {} needs {}", operation.kind, operation.subject())
             }
@@ -80,6 +86,8 @@ fn reason_to_leave<'a>(state: &'a State, task: &Task) -> Option<Displacement<'a>
         Some(Displacement::Constraint(name))
     } else if !may_run_on(state, id, task) {
         Some(Displacement::Volume(name))
+    } else if let Some(record) = host_paths::elsewhere(state, id, task) {
+        Some(Displacement::HostPath(record))
     } else if state.cluster().is_some_and(|it| it.is_spare(id))
         && task.home.is_none()
         && !is_work(state, task)

@@ -5,8 +5,8 @@ use std::fmt;
 
 use crate::model::released_texts::NO_SUITABLE_NODE;
 use crate::model::{Node, Platform, RuntimeKind, Task, TaskSpec};
-use crate::rules::constraint;
 use crate::rules::placement::{self, Obstacle};
+use crate::rules::{constraint, host_paths};
 use crate::schema;
 use crate::state::State;
 
@@ -34,6 +34,8 @@ pub enum Refusal {
     NoNetwork,
     /// Another node has the data of a volume.
     Volume,
+    /// Another node has the files of a host path.
+    HostPath,
     /// A network of the task has no free address.
     NoAddress,
     /// The reservations do not fit.
@@ -53,6 +55,7 @@ impl From<Obstacle> for Refusal {
             Obstacle::NotAvailable => Self::NotAvailable,
             Obstacle::NoNetwork => Self::NoNetwork,
             Obstacle::Volume => Self::Volume,
+            Obstacle::HostPath => Self::HostPath,
             Obstacle::Resources => Self::Resources,
             Obstacle::HostPort => Self::HostPort,
             Obstacle::MaxReplicas => Self::MaxReplicas,
@@ -67,6 +70,7 @@ impl fmt::Display for Refusal {
             Self::NotAvailable => return Obstacle::NotAvailable.fmt(f),
             Self::NoNetwork => return Obstacle::NoNetwork.fmt(f),
             Self::Volume => return Obstacle::Volume.fmt(f),
+            Self::HostPath => return Obstacle::HostPath.fmt(f),
             Self::Resources => return Obstacle::Resources.fmt(f),
             Self::HostPort => return Obstacle::HostPort.fmt(f),
             Self::MaxReplicas => return Obstacle::MaxReplicas.fmt(f),
@@ -124,10 +128,13 @@ pub(super) fn lasting(node: &Node, task: &Task) -> Result<(), Refusal> {
     by_nature(node, &task.spec)
 }
 
-/// The same, and refuses a host that the leader is about to terminate.
+/// The same, and refuses a host that the leader is about to terminate, or that lacks the files of a host path.
 pub(super) fn staying(state: &State, node: &Node, task: &Task) -> Result<(), Refusal> {
     if task.home.is_none() && state.cluster().is_some_and(|it| it.is_spare(&node.id)) {
         return Err(Refusal::NotAvailable);
+    }
+    if host_paths::elsewhere(state, &node.id, task).is_some() {
+        return Err(Refusal::HostPath);
     }
     // A primary without a successor returns to its drained node.
     let exemption = || {
@@ -154,6 +161,7 @@ pub(super) fn restarts_before_reboot(state: &State, node: &Node, task: &Task) ->
         let load = state.load(&other.id);
         lasting(other, task).is_ok()
             && crate::rules::volume::may_run_on(state, &other.id, task)
+            && host_paths::elsewhere(state, &other.id, task).is_none()
             && placement::fits(other, &load, load.of_service(&task.service), task).is_ok()
     };
     node.is_ready()

@@ -65,7 +65,7 @@ use crate::model::{
     Timestamp, Version,
 };
 use crate::rules::constraint;
-use crate::rules::{placement, volume};
+use crate::rules::{host_paths, placement, volume};
 use crate::slot_data::DataNodes;
 use crate::state::{Load, State, host_ports};
 use crate::volumes::{may_get, old_copies};
@@ -209,13 +209,15 @@ pub(crate) fn reserved(state: &State, node: &NodeId) -> Resources {
 }
 
 /// The properties that tasks must share to be placed as a group: service, specification, the node that they belong to,
-/// if any, the names of their volumes, and the nodes that their slot data makes them prefer and wait for.
+/// if any, the names of their volumes, the nodes that their slot data makes them prefer and wait for, and the host paths
+/// that tie them.
 type GroupKey<'a> = (
     &'a ServiceId,
     Version,
     Option<&'a NodeId>,
     Vec<String>,
     [Option<&'a NodeId>; 2],
+    Vec<&'a str>,
 );
 
 /// Groups of tasks that can be placed now, in the order of their [turns](precedence::turn).
@@ -235,6 +237,11 @@ fn waiting<'a>(state: &'a State, now: Timestamp, data_nodes: &DataNodes<'a>) -> 
                         data_nodes.of(task),
                         successor::node_with_slot_data(state, task),
                     ],
+                    Vec::from_iter(
+                        host_paths::ties(state, task)
+                            .iter()
+                            .map(|record| &*record.path),
+                    ),
                 ))
                 .or_default()
                 .push(task);
@@ -305,7 +312,8 @@ fn place<'a>(
                 .or_else(|| successor::wait_of_member(state, task))
                 .unwrap_or_else(|| {
                     let reason = explain(state, &refusals, share.limit.as_ref(), &home, &plain);
-                    with_detail(reason, precedence::name_occupant(task, &occupants))
+                    let reason = with_detail(reason, precedence::name_occupant(task, &occupants));
+                    crate::host_paths::explain(state, task, &reason).unwrap_or(reason)
                 });
             let reason = with_detail(reason, given.kept.explain(state, task));
             decisions.extend(wait(task, reason, Effect::Refused));

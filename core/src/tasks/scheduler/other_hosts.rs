@@ -95,6 +95,7 @@ pub(crate) fn lacks_node(state: &State, task: &Task) -> bool {
     task.status.state == TaskState::Pending
         && task.is_member()
         && task.home.is_none()
+        && crate::rules::host_paths::ties(state, task).is_empty()
         && relocation::held(state, task).is_none()
         && !(dependencies::holds_back(state, &task.service).is_some()
             && dependencies::is_first(state, task))

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::filter::{self, Refusal};
 use crate::model::{Node, NodeState, OperationPhase, Service, Task};
-use crate::rules::{placement, work};
+use crate::rules::{host_paths, placement, work};
 use crate::state::State;
 
 /// Why a task is not placed; `None` if none of its volumes is held.
@@ -43,12 +43,22 @@ pub(crate) fn could_take(
         }
         for task in successors(state, service).filter(|task| uses(task.volumes())) {
             filter::lasting(node, &task).map_err(of_service)?;
+            if needs_host_path_elsewhere(state, node, &task) {
+                return Err(of_service(Refusal::HostPath));
+            }
             let fits = placement::fits(node, &load, load.of_service(&service.id), &task);
             fits.map_err(|obstacle| of_service(obstacle.into()))?;
             load.add(&task);
         }
     }
     Ok(())
+}
+
+/// Whether a host path ties a task to another node that still runs it. The volumes of any other node may be rescued.
+fn needs_host_path_elsewhere(state: &State, node: &Node, task: &Task) -> bool {
+    let home = host_paths::elsewhere(state, &node.id, task)
+        .and_then(|record| host_paths::home(state, record));
+    home.is_some_and(|home| home.noticed().is_none() && filter::lasting(home, task).is_ok())
 }
 
 /// The task that each slot gets after a stop. It has the current version, unless the update stands still before that slot.

@@ -252,11 +252,13 @@ impl Container {
         let container = member
             .or(probed)
             .or_else(|| self.ejected.then(ContainerStatus::default));
-        // A program writes to its anonymous volumes as soon as it runs.
+        // A program writes to its anonymous volumes as soon as it runs. So it does below /srv, which is on the local disk.
         let mounts = self.task.spec.containers[0].mounts.iter();
-        let anonymous =
-            mounts.filter(|mount| mount.kind == MountKind::Volume && mount.source.is_empty());
-        let changed = Vec::from_iter(anonymous.map(|mount| mount.target.clone()));
+        let written = mounts.filter(|mount| {
+            (mount.kind == MountKind::Volume && mount.source.is_empty())
+                || mount.source.starts_with("/srv/")
+        });
+        let changed = Vec::from_iter(written.map(|mount| mount.target.clone()));
         let volume_files = (self.has_started && !changed.is_empty()).then(|| VolumeFiles {
             changed,
             ..VolumeFiles::default()

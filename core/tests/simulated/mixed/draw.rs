@@ -11,7 +11,9 @@ const INCIDENTS: [(usize, Incident); 19] = [
     (2, |it| it.say("stack-rollback")),
     (2, |it| it.say("rollback SERVICE")),
     (1, |it| it.say("promote web")),
-    (1, |it| it.say("update SERVICE force")),
+    (1, |it| {
+        it.say_one(&["update SERVICE force", "release ledger"])
+    }),
     (1, |it| {
         it.say_one(&["scale web 1|2|4", "load 0|300", "rebalance web"])
     }),
@@ -279,7 +281,7 @@ impl Draw {
         self.server(
             percent,
             "ledger",
-            "shared=/mnt/ledger |image=ledger |port=7000:7000 |||||on=n2|volume=data:/data",
+            "shared=/mnt/ledger|shared=/mnt/ledger|shared=/srv/ledger |image=ledger |port=7000:7000 |||||on=n2|volume=data:/data",
         );
         self.file(35, "migrate", "mode=replicated-job restart=none does=exit=2s|does=exit=9s |after=db:healthy |volume=data:/data");
         let shape = self.pick(&[

@@ -7,7 +7,7 @@ use swarmlet_core::command::Command;
 use swarmlet_core::fixtures;
 use swarmlet_core::model::{NAMESPACE_LABEL, OneOffCommand, ServiceSpec};
 use swarmlet_core::removal::{self, ReliantRoutes};
-use swarmlet_core::{deployment, one_off, rebalance, release};
+use swarmlet_core::{deployment, losses, one_off, rebalance, release};
 
 use crate::deployments::{STACK, changes, start};
 use crate::options;
@@ -110,6 +110,16 @@ impl Stack {
                 let spec = admitted(spec)?;
                 ensure!(spec != service.spec, "it has that number");
                 simulation.update(name, |edited| *edited = spec)?;
+            }
+            ("release", []) => {
+                spec.task.force_update += 1;
+                let releases = losses::release_host_paths(&simulation.state, &service, &spec);
+                ensure!(!releases.is_empty(), "no host path is in its way");
+                simulation.update(name, |edited| *edited = spec)?;
+                self.updated.insert(name.to_owned());
+                for release in releases {
+                    simulation.user(release)?;
+                }
             }
             ("rollback", []) => {
                 simulation.roll_back(name)?;

@@ -34,6 +34,7 @@ pub(in crate::raft) fn init() -> Command {
             next_raft_id: 1,
             incarnation: 0,
             removals: 0,
+            unused_host_paths: Vec::new(),
             host_scaling: None,
             is_backup_key_shown: false,
             backup_key: None,

@@ -25,8 +25,9 @@ use crate::{Backup, BackupSource};
 const NOT_RECORDED: &[&str] = &[
     // No program proposes it.
     "KeepTask",
-    // No release has it yet.
+    // No release has these yet.
     "NameVolume",
+    "ReleaseHostPath",
     // These need managers of two versions.
     "RaiseSchema",
     "RetireFile",

@@ -36,7 +36,7 @@ fn volume_commands() -> Vec<BoxedStrategy<Command>> {
     };
     let volume = (text(), text(), any::<u64>(), any::<bool>()).prop_map(
         |(name, identity, driver, is_shared)| ReportedVolume {
-            left: (!is_shared).then(|| swarmlet_core::model::LeftCopy {
+            left: (!is_shared).then(|| LeftCopy {
                 at: Timestamp(driver),
                 stack: name.clone(),
             }),
@@ -80,6 +80,12 @@ fn volume_commands() -> Vec<BoxedStrategy<Command>> {
             })
             .boxed(),
         copy().prop_map(Command::UseVolume).boxed(),
+        any::<u64>()
+            .prop_map(|number| Command::ReleaseHostPath {
+                id: ServiceId::from_random(number.into()),
+                path: Box::new(host_path(number)),
+            })
+            .boxed(),
         copy().prop_map(Command::RemoveVolumeCopy).boxed(),
     ]
 }

@@ -199,6 +199,7 @@ fn service() -> impl Strategy<Value = Service> {
                 prefers_start_first,
                 has_slot_data: !waiting,
                 is_retained: removing && waiting,
+                host_paths: Vec::from_iter(waiting.then(|| host_path(7))),
                 restored_volumes: Vec::from_iter(waiting.then(|| RestoredVolume {
                     name: "data".to_owned(),
                     at: updated_at,
@@ -354,7 +355,7 @@ pub(crate) fn task() -> impl Strategy<Value = Task> {
         Task {
             interruption: (slot > 1).then(|| slot.to_string()),
             may_start_alone: None,
-            succession: (slot % 3 == 0).then_some(swarmlet_core::model::Succession::StartsFresh),
+            succession: (slot % 3 == 0).then_some(Succession::StartsFresh),
             counts_starts: false,
             primary_check: None,
             dependencies: (slot % 2 == 0).then_some(DependencyState::Unavailable),
@@ -460,6 +461,7 @@ fn cluster() -> impl Strategy<Value = Cluster> {
                 incarnation,
                 is_backup_key_shown,
                 removals: incarnation / 3,
+                unused_host_paths: vec![host_path(incarnation)],
                 host_scaling,
                 backup_key,
                 returning,
@@ -613,4 +615,15 @@ pub(crate) fn table() -> impl Strategy<Value = Table> {
                 networks,
             },
         )
+}
+
+fn host_path(number: u64) -> HostPath {
+    HostPath {
+        service: "db".to_owned(),
+        path: format!("/srv/{number}"),
+        node: NodeId::from_random(number.into()),
+        hostname: "n1".to_owned(),
+        address: [10, 0, 0, 1].into(),
+        released: (number % 2 == 1).then_some(Version(number)),
+    }
 }

@@ -94,8 +94,10 @@ fn waits_for(state: &State, task: &Task, job: &Task) -> bool {
 
 fn node_of_data<'a>(state: &'a State, task: &Task) -> Option<&'a Node> {
     let volumes = tied_volumes(state, task);
-    let volume = volumes.iter().find_map(|name| state.volume(name))?;
-    state.node(&volume.node)
+    match volumes.iter().find_map(|name| state.volume(name)) {
+        Some(volume) => state.node(&volume.node),
+        None => crate::host_paths::node_of(state, task),
+    }
 }
 
 /// The places that one pass keeps for tasks with data.

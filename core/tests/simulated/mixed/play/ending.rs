@@ -69,6 +69,7 @@ impl Player {
     fn repair(&mut self) -> Result<(), Breach> {
         let state = self.simulation.state.clone();
         self.settle_volumes();
+        self.say("release ledger");
         self.stack.unpin();
         if !self.say("deploy app:last") {
             // Its own kind, so that shrinking does not turn another breach into this one.

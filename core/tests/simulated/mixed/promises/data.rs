@@ -193,3 +193,62 @@ pub(in crate::mixed) fn refused_move(
     );
     is_possible.then_some(breach)
 }
+
+/// Once a host has reported that a single writer changed files, no other host gets that writer until a user releases it.
+#[derive(Default)]
+pub(super) struct PathsTie(std::collections::BTreeMap<String, String>);
+
+impl Watch for PathsTie {
+    fn look(&mut self, sight: &Sight<'_>, breaches: &mut Vec<Breach>) {
+        for service in sight
+            .state
+            .services()
+            .filter(|service| service.spec.one_off.is_none())
+        {
+            let name = &service.spec.name;
+            let mut paths = service.spec.task.written_paths();
+            if !paths.any(|path| path.starts_with("/srv/"))
+                || service.spec.mode.replicas() > Some(1)
+                || service
+                    .host_paths
+                    .iter()
+                    .any(|path| path.released.is_some())
+            {
+                self.0.remove(name);
+                continue;
+            }
+            let placed = sight.state.tasks_of(&service.id).filter_map(|task| {
+                Some((
+                    task,
+                    &sight.state.node(task.node.as_ref()?)?.description.hostname,
+                ))
+            });
+            let placed = Vec::from_iter(placed);
+            let is_new = |task: &swarmlet_core::model::TaskId| {
+                sight.before.task(task).is_none_or(|old| old.node.is_none())
+            };
+            if let Some(home) = self.0.get(name) {
+                let moved = placed
+                    .iter()
+                    .filter(|(task, host)| is_new(&task.id) && *host != home);
+                breaches.extend(moved.map(|(task, host)| {
+                    let text = format!("{} is placed on {host}, not on {home}", task.name());
+                    Breach::new("a writer stays with its host path", text)
+                }));
+            } else if let [(task, host)] = placed[..]
+                && task
+                    .status
+                    .container
+                    .iter()
+                    .flat_map(|container| &container.volume_files)
+                    .any(|files| files.changed.iter().any(|path| path == "/shared"))
+            {
+                self.0.insert(name.clone(), host.clone());
+            }
+        }
+    }
+
+    fn rewind(&mut self) {
+        self.0.clear();
+    }
+}

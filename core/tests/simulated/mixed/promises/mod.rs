@@ -44,6 +44,7 @@ fn watches() -> Vec<Box<dyn Watch>> {
         Box::new(data::SettingsStay),
         Box::new(data::HoldsDoNotCount),
         Box::new(data::DataStays),
+        Box::<data::PathsTie>::default(),
         Box::<healing::LeaderWrites>::default(),
         Box::<healing::FullDisksAvoided>::default(),
         Box::<healing::DoubtEnds>::default(),

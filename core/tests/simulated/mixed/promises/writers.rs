@@ -148,7 +148,10 @@ fn data(task: &Task) -> Vec<String> {
     let volumes = task.volumes().into_iter();
     let volumes =
         volumes.map(|name| format!("volume {name} of node {}", task.node.as_ref().unwrap()));
-    let paths = task.spec.written_paths().map(str::to_owned);
+    let paths = task.spec.written_paths().map(|path| match &task.node {
+        Some(node) if path.starts_with("/srv/") => format!("{path} of node {node}"),
+        _ => path.to_owned(),
+    });
     paths.chain(volumes).collect()
 }
 

@@ -35,8 +35,8 @@ impl SharedLog {
     fn on(cluster: Cluster) -> Result<Self> {
         let shell = Image::new("shell", Path::new("/bin/busybox"), &["sh", "-c"]);
         cluster.hosts.import(&shell)?;
-        // No other host could share a path below /tmp or /run.
-        let directory = Path::new("/var/tmp").join(format!("{}-shared", cluster.hosts.run_name()));
+        // No other host could share a path below /tmp or /run, and one outside /var/log would tie its writer to a node.
+        let directory = Path::new("/var/log").join(format!("{}-shared", cluster.hosts.run_name()));
         fs::create_dir(&directory)?;
         let mount = format!("--mount=type=bind,source={},target=/s", directory.display());
         let mut log = Self {
@@ -230,7 +230,7 @@ fn a_node_that_is_removed_by_force_stops_its_writer_first_and_closes_its_ports()
     cluster.kill_daemon(second)?;
     log.is_down(second)?;
     let refused = log.manager().swarmlet(&["node", "rm", second.name()])?;
-    check_refused(&refused, 1, "task w.1 may still write to /var/tmp/");
+    check_refused(&refused, 1, "task w.1 may still write to /var/log/");
     second.pull_the_plug()?;
     let removed = log
         .manager()
