@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::inner_volumes::InnerVolume;
 use crate::model::released_texts::ONE_HOST;
 use crate::model::{
-    BackupMethod, ContainerSpec, Mount, NAMESPACE_LABEL, Service, ServiceMode, ServiceSpec, Task,
+    BackupMethod, ContainerSpec, NAMESPACE_LABEL, Service, ServiceMode, ServiceSpec, Task,
     Timestamp, UpdateConfig, UpdateOrder, printable,
 };
 use crate::state::State;
@@ -20,31 +20,39 @@ const PER_SLOT: &str = "-{{.Task.Slot}}";
 /// volume has no database. Other volumes may have an unknown one, such as `SQLite`.
 #[must_use]
 pub fn two_writers(spec: &ServiceSpec) -> Option<String> {
-    let (what, setting) = match overlap(spec, &spec.update, "update") {
-        Some(setting) => ("an update", setting),
-        None => ("a rollback", overlap(spec, &spec.rollback, "rollback")?),
-    };
-    let (databases, methods) = (spec.databases(), BTreeMap::from_iter(spec.backup_marks()));
-    let method = |mount: &Mount| methods.get(mount.source.as_str());
-    let database = spec.exclusive_mounts().find(|mount| {
-        databases.contains_key(mount.source.as_str())
-            || matches!(method(mount), Some(BackupMethod::Dump(_)))
-    });
-    let unknown = spec
-        .exclusive_mounts()
-        .find(|mount| method(mount) != Some(&BackupMethod::Live));
-    let data = database.or(unknown)?.describe();
-    let risk = if database.is_some() {
-        ", which destroys a database.\nUnless the program allows two writers"
-    } else {
-        ". That is safe for separate files, such as uploads.\nIf the program keeps a database there, or needs to be the only writer"
-    };
+    let (what, setting) =
+        overlapping_change(spec).filter(|_| spec.exclusive_database().is_none())?;
+    let methods = BTreeMap::from_iter(spec.backup_marks());
+    let mut mounts = spec.exclusive_mounts();
+    let unknown =
+        mounts.find(|mount| methods.get(mount.source.as_str()) != Some(&BackupMethod::Live))?;
     Some(format!(
-        "during {what} of service {}, the old and the new task both write to {}{risk}, remove {setting}, or mount the \
-         data read-only.\n",
+        "during {what} of service {}, the old and the new task both write to {}. That is safe for separate files, such \
+         as uploads.\nIf the program keeps a database there, or needs to be the only writer, remove {setting}, or mount \
+         the data read-only.\n",
         spec.name,
-        printable(&data)
+        printable(&unknown.describe())
     ))
+}
+
+/// Says why a database stops first, if its settings ask for something else.
+pub(crate) fn stops_first(spec: &ServiceSpec) -> Option<String> {
+    let (what, setting) = overlapping_change(spec)?;
+    let (database, mount) = spec.exclusive_database()?;
+    Some(format!(
+        "note: {what} of service {} stops the old task first, because two servers would destroy the files of {database} \
+         in {}. You can remove {setting}.\n",
+        spec.name,
+        printable(&mount.describe())
+    ))
+}
+
+/// The kind of change whose settings start a new task before the old one has stopped, and that setting.
+fn overlapping_change(spec: &ServiceSpec) -> Option<(&'static str, String)> {
+    match overlap(spec, &spec.update, "update") {
+        Some(setting) => Some(("an update", setting)),
+        None => Some(("a rollback", overlap(spec, &spec.rollback, "rollback")?)),
+    }
 }
 
 /// The beginning of the text of [`one_host`], by which `service scale` selects it.
@@ -158,7 +166,7 @@ fn found_at(service: &Service, container: &ContainerSpec, path: &str) -> Option<
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::MountKind;
+    use crate::model::{Mount, MountKind};
     use crate::testing::{World, spec, volume};
 
     fn in_stack(spec: &mut ServiceSpec) {
@@ -207,42 +215,49 @@ mod tests {
     }
 
     #[test]
-    fn uploads_are_not_called_a_database_and_hide_none() {
-        let warning = |mark: &str, other: Option<Mount>| {
-            start_first(volume("media"), |spec| {
+    fn only_a_volume_that_may_have_an_unknown_database_gets_the_warning() {
+        for (mark, other, is_warned) in [
+            ("live", None, false),
+            ("files", None, true),
+            ("dump:sqlite3 db .dump", None, false),
+            ("files", Some(database()), false),
+        ] {
+            let warning = start_first(volume("media"), |spec| {
                 spec.labels
                     .insert("swarmlet.backup.media".to_owned(), mark.to_owned());
                 spec.task.containers[0].mounts.extend(other);
-            })
-        };
-        assert_eq!(warning("live", None), None);
-        for (mark, other, expected) in [
-            (
-                "files",
-                None,
-                "volume media. That is safe for separate files",
-            ),
-            (
-                "dump:sqlite3 db .dump",
-                None,
-                "volume media, which destroys",
-            ),
-            ("files", Some(database()), "volume data, which destroys"),
-            ("live", Some(database()), "volume data, which destroys"),
-        ] {
-            let text = warning(mark, other).unwrap();
-            assert!(text.contains(expected), "{text}");
+            });
+            assert_eq!(warning.is_some(), is_warned, "{mark}: {warning:?}");
+        }
+    }
+
+    #[test]
+    fn a_database_stops_first_and_says_why() {
+        let mut db = spec("db", 1);
+        db.task.containers[0].mounts = vec![database()];
+        assert_eq!(stops_first(&db), None);
+        db.update.order = Some(UpdateOrder::StartFirst);
+        assert_eq!(
+            stops_first(&db).unwrap(),
+            "note: an update of service db stops the old task first, because two servers would destroy the files of \
+             MariaDB in volume data. You can remove --update-order start-first.\n"
+        );
+        for max_percent in [None, Some(200)] {
+            let mut world = World::new(1);
+            db.update.max_percent = max_percent;
+            world.create(1, db.clone());
+            world.settle();
+            world.run_all();
+            world.update(1, |spec| spec.task.force_update += 1);
+            world.settle();
+            let lines = world.lines();
+            let started = lines.iter().filter(|line| line.contains(" running/"));
+            assert_eq!((lines.len(), started.count()), (2, 1), "{lines:?}");
         }
     }
 
     #[test]
     fn start_first_with_a_written_volume_is_named() {
-        assert_eq!(
-            start_first(database(), |_| {}).unwrap(),
-            "during an update of service db, the old and the new task both write to volume data, which destroys a \
-             database.\nUnless the program allows two writers, remove --update-order start-first, or mount the data \
-             read-only.\n"
-        );
         let says = |edit: fn(&mut ServiceSpec), expected: &str| {
             let warning = start_first(volume("data"), edit).unwrap();
             assert!(warning.contains(expected), "{warning}");

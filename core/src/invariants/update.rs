@@ -20,7 +20,7 @@ pub(super) fn steps(before: &State, after: &State) -> Result<(), Violation> {
             continue;
         }
         let tasks = wanted(before, new);
-        let bounds = new.update_config().bounds(new.spec.mode, tasks);
+        let bounds = new.update_bounds(tasks);
         started(before, after, (new, bounds))?;
         allowance::step(before, after, new)?;
         if let Some(bounds) = bounds {

@@ -83,15 +83,17 @@ impl Database {
 }
 
 /// A directory in which a container may keep a database.
-struct DataDirectory<'a> {
-    database: Database,
-    path: &'a str,
+pub(super) struct DataDirectory<'a> {
+    pub(super) database: Database,
+    pub(super) path: &'a str,
+    /// Whether a variable names it.
+    pub(super) is_chosen: bool,
     /// The innermost mount at or above it.
     mount: Option<&'a Mount>,
 }
 
 impl DataDirectory<'_> {
-    fn uses(&self, mount: &Mount) -> bool {
+    pub(super) fn uses(&self, mount: &Mount) -> bool {
         let is_export = |below: &str| ["backup", "dump"].iter().any(|word| below.contains(word));
         // A mount of `/var/lib` says nothing about the program.
         let is_vague = || {
@@ -113,6 +115,16 @@ impl ContainerSpec {
 
     /// As [`database_in`](Self::database_in), for many mounts: it reads the container only once.
     pub(crate) fn database_finder(&self) -> impl Fn(&Mount) -> Option<Database> {
+        let directories = self.data_directories();
+        move |mount| {
+            directories
+                .iter()
+                .find(|directory| directory.uses(mount))
+                .map(|directory| directory.database)
+        }
+    }
+
+    pub(super) fn data_directories(&self) -> Vec<DataDirectory<'_>> {
         let image = self
             .image
             .parse::<ImageReference>()
@@ -140,16 +152,12 @@ impl ContainerSpec {
                 DataDirectory {
                     database: if is_mysql { MYSQL } else { known },
                     path,
+                    is_chosen: chosen == Some(path),
                     mount: above.max_by_key(|mount| mount.target.len()),
                 }
             }));
         }
-        move |mount| {
-            directories
-                .iter()
-                .find(|directory| directory.uses(mount))
-                .map(|directory| directory.database)
-        }
+        directories
     }
 }
 
@@ -177,14 +185,8 @@ impl ServiceSpec {
                 }
             }
         }
-        for (source, method) in self.backup_marks() {
-            if let BackupMethod::Dump(dump) = method
-                && let Some(database) = KNOWN
-                    .into_iter()
-                    .find(|database| database.pair == Some(&dump.command))
-            {
-                found.entry(source).or_insert(database);
-            }
+        for (source, database) in self.dumped_databases() {
+            found.entry(source).or_insert(database);
         }
         if self.has_primary() {
             for source in self.slot_sources() {
@@ -192,6 +194,20 @@ impl ServiceSpec {
             }
         }
         found
+    }
+
+    /// The sources whose mark is a built-in dump.
+    pub(super) fn dumped_databases(&self) -> impl Iterator<Item = (&str, Database)> {
+        self.backup_marks().filter_map(|(source, method)| {
+            let BackupMethod::Dump(dump) = method else {
+                return None;
+            };
+            let mut known = KNOWN.into_iter();
+            Some((
+                source,
+                known.find(|database| database.pair == Some(&dump.command))?,
+            ))
+        })
     }
 }
 

@@ -16,6 +16,8 @@ mod check;
 mod cluster;
 mod container;
 mod container_files;
+mod database_program;
+mod database_server;
 mod databases;
 mod dependency;
 mod deployment;

@@ -182,7 +182,7 @@ impl ServiceSpec {
 impl Service {
     /// Whether the tasks of a slot must never run at the same time, not even on different nodes, because nobody else
     /// writes to their data. Services whose replicas share their data, and services that are updated start-first, allow
-    /// several writers.
+    /// several writers. A database is never updated start-first.
     #[must_use]
     pub fn has_one_writer(&self) -> bool {
         let ServiceMode::Replicated { replicas } = self.spec.mode else {
@@ -192,9 +192,19 @@ impl Service {
         let may_overlap =
             update.order() == UpdateOrder::StartFirst || update.bounds(self.spec.mode, 1).is_some();
         let is_of_slot = |found| found == Placeholder::TaskSlot;
+        let has_slot_directory = |mount: &Mount| {
+            let mut servers = self.spec.database_servers().into_iter();
+            servers.any(|server| {
+                server.mount == mount
+                    && template(server.directory).is_ok_and(|parts| {
+                        parts.contains(&Part::Placeholder(Placeholder::TaskSlot))
+                    })
+            })
+        };
         let mut data = self.spec.task.shared_data();
         // The last task of a service that is scaled to zero may still run.
-        !may_overlap && data.any(|mount| replicas <= 1 || mount.contains(is_of_slot))
+        data.any(|mount| replicas <= 1 || mount.contains(is_of_slot) || has_slot_directory(mount))
+            && (!may_overlap || self.spec.exclusive_database().is_some())
     }
 }
 
@@ -251,10 +261,18 @@ mod tests {
         let two = |spec: &mut ServiceSpec| spec.mode = ServiceMode::Replicated { replicas: 2 };
         check(false, nfs("uploads"), two);
         check(true, nfs("data-{{.Task.Slot}}"), two);
+        check(true, nfs("data"), |spec| {
+            two(spec);
+            spec.task.containers[0].env = vec!["PGDATA=/data/{{.Task.Slot}}".to_owned()];
+        });
         check(false, nfs("data-{{.Node.Hostname}}"), |_| {});
         check(false, nfs("data-{{.Task.ID}}"), |_| {});
         check(false, nfs("data"), |spec| {
             spec.update.order = Some(UpdateOrder::StartFirst);
+        });
+        check(true, nfs("data"), |spec| {
+            spec.update.order = Some(UpdateOrder::StartFirst);
+            spec.task.containers[0].image = "redis".to_owned();
         });
         check(false, nfs("data"), |spec| {
             spec.update.max_percent = Some(200);

@@ -1,11 +1,14 @@
-//! The order of an update or a rollback whose settings state none.
+//! The order of an update or a rollback.
 //!
 //! Docker's default is stop-first, which takes a service with one task down if its new version crashes. The order is not
 //! written into the specification: the next file would undo it, and a volume that is added must end it.
+//!
+//! A database stops first whatever its settings say, because two servers destroy its files.
 
 use super::mount::MountKind;
 use super::service::{Service, ServiceSpec};
 use super::settings::UpdateOrder;
+use super::update::Bounds;
 
 impl ServiceSpec {
     /// Whether it has a route or HTTPS, and two of its tasks can damage no data. Clients of Docker's API expect Docker's
@@ -23,6 +26,23 @@ impl Service {
     /// The order of the latest update or rollback.
     #[must_use]
     pub fn update_order(&self) -> UpdateOrder {
+        match self.preferred_order() {
+            UpdateOrder::StartFirst if self.spec.exclusive_database().is_some() => {
+                UpdateOrder::StopFirst
+            }
+            order => order,
+        }
+    }
+
+    /// The limits that the percentages of the latest update or rollback set for so many tasks. A database has none.
+    #[must_use]
+    pub fn update_bounds(&self, tasks: usize) -> Option<Bounds> {
+        let bounds = self.update_config().bounds(self.spec.mode, tasks);
+        bounds.filter(|_| self.spec.exclusive_database().is_none())
+    }
+
+    /// The order that the settings state, or the default.
+    fn preferred_order(&self) -> UpdateOrder {
         let config = self.update_config();
         // A rollback of the stack is an update without a release.
         let goes_back = self.has_rolled_back() || self.release().is_none();
@@ -43,6 +63,12 @@ impl Service {
             spec.update.order = Some(UpdateOrder::StartFirst);
         }
         spec.rollback.order.get_or_insert(self.rollback_order());
+        if self.spec.exclusive_database().is_some() {
+            for config in [&mut spec.update, &mut spec.rollback] {
+                config.order = config.order.map(|_| UpdateOrder::StopFirst);
+                (config.min_healthy_percent, config.max_percent) = (None, None);
+            }
+        }
         spec
     }
 
@@ -54,7 +80,7 @@ impl Service {
         };
         with_data.update_order() == UpdateOrder::StartFirst
             || self.release().is_some()
-            || self.update_config().bounds(self.spec.mode, 1).is_some()
+            || self.update_bounds(1).is_some()
     }
 
     fn starts_first(&self) -> bool {

@@ -275,6 +275,7 @@ fn put_service(
         .into_iter()
         .chain(untied_writers::of_spec(state, spec));
     losses.extend(writers.map(|text| LossKind::SharedWrites.unnamed(text)));
+    losses.extend(data_warnings::stops_first(spec).map(|text| LossKind::Note.unnamed(text)));
     Ok(losses)
 }
 

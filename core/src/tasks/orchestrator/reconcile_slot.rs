@@ -214,9 +214,8 @@ fn swap(
 /// Whether a new task is about to start on the data of an old one that must stop first. It was told to start while the old
 /// task had to leave its node, and that node is back. The update creates another task when it reaches the slot.
 fn is_second_writer(service: &Service, old: &Task, new: &Task) -> bool {
-    let config = service.update_config();
     service.update_order() == UpdateOrder::StopFirst
-        && config.bounds(service.spec.mode, 1).is_none()
+        && service.update_bounds(1).is_none()
         && new.desired == TaskState::Running
         && new.status.state < TaskState::Starting
         && old.node.is_some()

@@ -98,7 +98,7 @@ pub(crate) fn rollout(
     wanted: usize,
 ) -> Rollout {
     let config = service.update_config();
-    let bounds = config.bounds(service.spec.mode, wanted);
+    let bounds = service.update_bounds(wanted);
     let mut rollout = Rollout {
         phase: Phase::Idle,
         waits: bounds.is_some() || service.update_order() == UpdateOrder::StopFirst,

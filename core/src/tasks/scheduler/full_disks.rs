@@ -110,18 +110,19 @@ fn awaits_place(state: &State, task: &Task) -> bool {
     let Some(service) = state.service(&task.service) else {
         return false;
     };
-    let config = service.update_config();
-    let has_bounds = config.bounds(service.spec.mode, 1).is_some();
+    let has_bounds = service.update_bounds(1).is_some();
     if !service.is_updating() || service.release().is_some() || has_bounds {
         return false;
     }
+    let must_start_first = service.update_config().order.is_some()
+        && service.update_order() == UpdateOrder::StartFirst;
     state.tasks_of(&task.service).any(|old| {
         let node = old.node.as_ref().and_then(|id| state.node(id));
         old.slot == task.slot
             && old.is_live()
             && service.is_outdated(old)
             && node.is_some_and(|node| !node.has_full_disk())
-            && (config.order != Some(UpdateOrder::StartFirst) || excludes(state, old, task))
+            && (!must_start_first || excludes(state, old, task))
             && fits_in_place_of(state, task, old)
     })
 }
