@@ -125,6 +125,8 @@ pub(crate) struct CreateArgs {
     #[command(flatten)]
     pub(crate) engine: NewEngineFlags,
     #[command(flatten)]
+    pub(crate) data_loss: super::volume::DataLossFlag,
+    #[command(flatten)]
     pub(crate) flags: ServiceFlags,
     /// Image (process runtime: path of an executable) and its arguments
     #[arg(required = true, trailing_var_arg = true, value_names = ["IMAGE", "ARG"], num_args = 1..)]

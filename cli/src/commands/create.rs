@@ -32,6 +32,7 @@ pub(super) async fn create(args: &CreateArgs, client: &Client) -> Result<ExitCod
     let request = v1::CreateServiceRequest {
         spec: Some((&spec).into()),
         images,
+        allow_data_loss: args.data_loss.allow_data_loss,
     };
     let times = next_runs(&spec, now());
     if args.flags.plan.dry_run {

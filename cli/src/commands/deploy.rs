@@ -317,6 +317,7 @@ impl Put {
         v1::CreateServiceRequest {
             spec: Some((&self.spec).into()),
             images: self.images.clone(),
+            allow_data_loss: self.allow_data_loss,
         }
     }
 }

@@ -11,8 +11,9 @@ use swarmlet_core::model::{Origins, Section, ServiceSpec, Setting};
 use crate::args::{Cli, Command, ServiceCommand};
 
 /// Flags of `service create` that do not describe the service. The name is the service's own key in a file.
-const WITHOUT_KEY: [&str; 9] = [
+const WITHOUT_KEY: [&str; 10] = [
     "name",
+    "allow-data-loss",
     "no-check",
     "with-registry-auth",
     "no-resolve-image",

@@ -44,6 +44,18 @@ impl DatabaseServer<'_> {
     }
 }
 
+impl ContainerSpec {
+    /// Whether its command starts the server of a database that it mounts, whatever its health check says.
+    pub(crate) fn starts_database(&self) -> bool {
+        let container = Self {
+            health: None,
+            ..self.clone()
+        };
+        let program = Program::of(&container);
+        program.kind(false) == ProgramKind::Server && !directories(&container, &program).is_empty()
+    }
+}
+
 impl ServiceSpec {
     /// The servers in the tasks of this specification.
     pub(crate) fn database_servers(&self) -> Vec<DatabaseServer<'_>> {

@@ -109,6 +109,7 @@ pub use certificate::{
 pub use check::{Check, InvalidProbe, Probe};
 pub use cluster::{AwsTrust, BackupKey, Cluster, ClusterSpec, JoinSecret, Leader, RootCa};
 pub use container::{ContainerSpec, HealthCheck, HealthTest, RegistryAuth, Sidecar, TaskSpec};
+pub(crate) use database_server::DatabaseServer;
 pub use databases::Database;
 pub use dependency::{Condition, Dependency};
 pub use deployment::{

@@ -42,6 +42,7 @@ mod primary;
 mod proxy_protocol;
 mod recovery;
 mod routes;
+mod second_servers;
 mod selftest;
 mod six_nodes;
 mod slot_data;

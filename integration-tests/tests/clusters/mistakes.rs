@@ -182,7 +182,7 @@ volumes: {data: {name: shop-data, external: "${EXTERNAL:-false}"}}' >shared.yaml
         sed s/shop-data/other-data/ shared.yaml | s stack deploy --resolve-image never --detach -c - -p other
         refused 'two writers destroy a database' s service update --mount-add source=shop-data,target=/x other_db
         soon docker volume inspect shop-data; sleep 2
-        EXTERNAL=true says 'two writers destroy a database' deploy staging"#,
+        EXTERNAL=true refused 'two writers destroy a database' deploy staging"#,
     )
 }
 

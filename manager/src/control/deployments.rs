@@ -52,8 +52,10 @@ impl ControlService {
             .into_iter()
             .flat_map(|staged| &staged.changes);
         let mut new_files = Vec::from_iter(staged.filter_map(|change| new_file(&state, change)));
+        let mut checks_servers = false;
         for change in request.changes {
             let change = required(change.change, "change")?;
+            checks_servers |= plan::refuses_second_server(&change);
             let keeps_data = plan::keeps_data(&change);
             let change = self.read_change(&state, change, &mut warnings).await?;
             new_files.extend(new_file(&state, &change));
@@ -63,13 +65,27 @@ impl ControlService {
             changes.push(change);
         }
         self.check_services(&state, &id, &request.stack, &changes)?;
+        let check_servers = |state: &State| {
+            let staged = state.staged(&id).into_iter().flat_map(|one| &one.changes);
+            let all = staged.chain(&changes).filter(|_| checks_servers);
+            losses::of_deployed_servers(state, all)
+        };
         match request.start {
             Some(start) => {
-                let new =
-                    new_deployment(id, request.stack, request.position, start, self.raft.now());
-                self.start(&new, |_, _| Ok((None, changes.clone()))).await?;
+                let new = new_deployment(
+                    id.clone(),
+                    request.stack,
+                    request.position,
+                    start,
+                    self.raft.now(),
+                );
+                let make = |state: &State, _: &mut Random| {
+                    check_servers(state).map(|()| (None, changes.clone()))
+                };
+                self.start(&new, make).await?;
             }
             None => {
+                check_servers(&state)?;
                 let staging = deployment::staging(&id, request.position, changes);
                 let staged = self.commit(staging).await?;
                 staged.map_err(|rejection| status::of_rejection(&rejection))?;
@@ -286,6 +302,7 @@ impl Rollback {
         let target = deployment::target(state, &request.stack, request.to).map_err(of_rollback)?;
         let (to, parts) = (target.number, deployment::rollback(state, target, random));
         let lost = deployment::rollback_warnings(state, &parts).into_iter();
+        let lost = lost.chain(deployment::limited_by_rollback(state, target));
         let mut warnings: Vec<String> = lost.map(|text| format!("warning: {text}")).collect();
         for part in &parts {
             if let StackChange::PutService { spec, .. } = part {

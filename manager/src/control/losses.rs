@@ -1,7 +1,7 @@
 //! Asks `core::losses` before a request changes anything.
 
 use swarmlet_core::losses::{self, NodeAction, Request};
-use swarmlet_core::model::{Availability, Node, NodeSpec, Role, ServiceSpec};
+use swarmlet_core::model::{Availability, Node, NodeSpec, Role, ServiceSpec, StackChange};
 use swarmlet_core::state::State;
 use swarmlet_proto::losses::refused;
 use tonic::Status;
@@ -25,6 +25,48 @@ pub(super) fn of_spec(
         allows_data_loss,
     };
     check(state, request)
+}
+
+/// Refuses a second server for a database, unless the user allows the loss.
+pub(super) fn of_servers(
+    state: &State,
+    spec: &ServiceSpec,
+    allows_data_loss: bool,
+) -> Result<(), Status> {
+    if allows_data_loss {
+        return Ok(());
+    }
+    check(
+        state,
+        Request::RunServers {
+            specs: &[spec],
+            removed: &[],
+        },
+    )
+    .map(drop)
+}
+
+/// Refuses a second server among the changes of a deployment.
+pub(super) fn of_deployed_servers<'a>(
+    state: &State,
+    changes: impl Iterator<Item = &'a StackChange>,
+) -> Result<(), Status> {
+    let (mut specs, mut removed) = (Vec::new(), Vec::new());
+    for change in changes {
+        match change {
+            StackChange::PutService { spec, .. } => specs.push(&**spec),
+            StackChange::RemoveService(id) => removed.push(id.clone()),
+            _ => {}
+        }
+    }
+    check(
+        state,
+        Request::RunServers {
+            specs: &specs,
+            removed: &removed,
+        },
+    )
+    .map(drop)
 }
 
 /// The further check for a service of a preview.

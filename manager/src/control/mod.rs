@@ -184,11 +184,12 @@ impl Control for ControlService {
         &self,
         request: Request<v1::CreateServiceRequest>,
     ) -> Answer<v1::CreateServiceResponse> {
-        let state = self.current().await?;
+        let (state, allows_data_loss) = (self.current().await?, request.get_ref().allow_data_loss);
         let (spec, warnings) = self.new_service(&state, request.into_inner()).await?;
         ports::check_secrets(&state, &spec, &[], self.raft.now())?;
         let _admitting = self.admitting.lock().await;
         losses::of_spec(&self.raft.state(), &spec, &[], true)?;
+        losses::of_servers(&self.raft.state(), &spec, allows_data_loss)?;
         let id = ServiceId::from_random(random::bits().map_err(status::of_randomness)?);
         let command = Command::CreateService {
             id: id.clone(),

@@ -11,6 +11,7 @@ use swarmlet_core::images::foreign_builds;
 use swarmlet_core::model::released_texts::NO_SUITABLE_NODE;
 use swarmlet_core::model::{Deployment, NAMESPACE_LABEL, NodeId, NodeSpec, Timestamp, Version};
 use swarmlet_core::plan::{self, Change, Object, Step};
+use swarmlet_core::random::Random;
 use swarmlet_core::schema::{self, Asked};
 use swarmlet_core::state::State;
 use swarmlet_proto::v1;
@@ -41,13 +42,14 @@ pub(super) async fn changes(
     }
     let (mut changes, mut warnings) = (Vec::new(), Vec::new());
     // A plan does not contain the contents of its new files, so the client checks these secrets.
-    let mut new_files = Vec::new();
+    let (mut new_files, mut checks_servers) = (Vec::new(), false);
     for change in request.changes {
         let change = required(change.change, "change")?;
         if let Request::CreateFile(file) = &change {
             new_files.extend(file.spec.as_ref().map(|spec| spec.name.clone()));
         }
         let keeps_data = keeps_data(&change);
+        checks_servers |= refuses_second_server(&change);
         let change = one(state, control, change, &mut warnings).await?;
         if let Change::CreateService(spec) | Change::UpdateService { spec, .. } = &change {
             ports::check_secrets(state, spec, &new_files, control.raft.now())?;
@@ -72,6 +74,12 @@ pub(super) async fn changes(
         }
         changes.push(change);
     }
+    if checks_servers {
+        let parts = changes
+            .iter()
+            .filter_map(|change| plan::stack_change(change.clone(), &mut Random::new(0)));
+        losses::of_deployed_servers(state, Vec::from_iter(parts).iter())?;
+    }
     // Without deployments, the client sends the changes one by one.
     if let Some(stack) = request.stack.filter(|_| schema::has_deployments(state)) {
         let parts = changes
@@ -88,6 +96,12 @@ pub(super) async fn changes(
 /// Whether a request updates a service, and must not discard the data of anonymous volumes.
 pub(super) fn keeps_data(request: &Request) -> bool {
     matches!(request, Request::UpdateService(update) if !update.allow_data_loss)
+}
+
+/// Whether a request creates or updates a service, and must not give a database a second server.
+pub(super) fn refuses_second_server(request: &Request) -> bool {
+    keeps_data(request)
+        || matches!(request, Request::CreateService(create) if !create.allow_data_loss)
 }
 
 /// Prepares a change for a deployment, which also runs failed tasks again.

@@ -116,7 +116,11 @@ pub(super) fn check_rollback(
     };
     swarmlet_core::safe_rollback::check(state, service, previous)
         .map_err(|conflict| Status::failed_precondition(conflict.to_string()))?;
-    losses::of_spec(state, previous, &[], request.allow_data_loss)
+    let mut warnings = losses::of_spec(state, previous, &[], request.allow_data_loss)?;
+    warnings.extend(swarmlet_core::second_servers::limit_service_rollback(
+        state, service,
+    ));
+    Ok(warnings)
 }
 
 /// Refuses to move tasks away from the data of their anonymous volumes.

@@ -25,6 +25,7 @@ impl ControlService {
         self.try_roles(&self.raft.state(), &request).await?;
         let make = |state: &State| {
             let (service, spec) = self.changed_service(state, &request, &images)?;
+            losses::of_servers(state, &spec, request.allow_data_loss)?;
             ports::check_secrets(state, &spec, &[], self.raft.now())?;
             // A client that repeats a change waits for the same update, and must learn its result.
             let is_repeated = spec == service.spec && service.is_updating();

@@ -206,6 +206,7 @@ impl Node {
         port: u16,
     ) -> Result<String, Status> {
         let request = v1::CreateServiceRequest {
+            allow_data_loss: false,
             spec: Some((&service(name, replicas, port)).into()),
             images: None,
         };

@@ -245,6 +245,7 @@ async fn a_registry_is_asked_once_about_an_image_of_many_services() {
         container.image = "r.example.com/ng:1".to_owned();
         container.registry_auth = auth.map(|auth| RegistryAuth(auth.to_owned()));
         let request = v1::CreateServiceRequest {
+            allow_data_loss: false,
             spec: Some((&spec).into()),
             images: Some(v1::ImageQuery {
                 answers: vec![answer.clone()],
@@ -303,6 +304,7 @@ async fn a_new_specification_keeps_credentials_and_the_digest_of_an_unchanged_ta
     let mut private = spec.clone();
     private.task.containers[0].registry_auth = Some(RegistryAuth("secret".to_owned()));
     let request = v1::CreateServiceRequest {
+        allow_data_loss: false,
         spec: Some((&private).into()),
         images: Some(v1::ImageQuery::default()),
     };
@@ -384,6 +386,7 @@ async fn registry_credentials_reach_the_node_and_nobody_else() {
         header: secret.to_owned(),
     });
     let request = v1::CreateServiceRequest {
+        allow_data_loss: false,
         spec: Some(spec),
         images: None,
     };
@@ -486,6 +489,7 @@ fn heavy(name: &str, replicas: u32, bytes: usize) -> v1::CreateServiceRequest {
     let text = "x".repeat(bytes);
     spec.task.containers[0].env = vec![format!("HEAVY={text}")];
     v1::CreateServiceRequest {
+        allow_data_loss: false,
         spec: Some((&spec).into()),
         images: None,
     }

@@ -40,6 +40,7 @@ async fn a_feature_waits_for_all_nodes_and_an_old_one_that_returns_gets_no_tasks
     hashed.lb.policy = Some(LbPolicy::SourceHash);
     let create = async || {
         let request = v1::CreateServiceRequest {
+            allow_data_loss: false,
             spec: Some((&hashed).into()),
             images: None,
         };

@@ -15047,6 +15047,9 @@ pub struct CreateServiceRequest {
     /// Absent: the image is stored as it was given.
     #[prost(message, optional, tag = "2")]
     pub images: ::core::option::Option<ImageQuery>,
+    /// Creates the service even if a database gets a second server.
+    #[prost(bool, tag = "580")]
+    pub allow_data_loss: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CreateServiceResponse {

@@ -165,6 +165,7 @@ impl<'a> Stack<'a> {
     pub(super) async fn start(&self, key: &str, keys: Value) -> Result<Vec<Task>> {
         let spec = service_spec(&self.name, key, keys)?;
         let request = v1::CreateServiceRequest {
+            allow_data_loss: false,
             spec: Some((&spec).into()),
             images: None,
         };

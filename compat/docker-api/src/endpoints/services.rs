@@ -74,6 +74,7 @@ pub(super) async fn create(api: &Api, mut call: Call) -> Result {
     let request = v1::CreateServiceRequest {
         spec: Some(with_credentials(spec, &call)),
         images: image_query(&call),
+        allow_data_loss: false,
     };
     let answer = api.control()?.create_service(request).await?.into_inner();
     created(json!({"ID": answer.id, "Warnings": warnings(call, answer.warnings)}))

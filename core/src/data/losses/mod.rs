@@ -12,6 +12,7 @@
 //! |---|---|---|
 //! | a service is created, changed or rolled back | it discards an anonymous volume, or writes to the database of another stack | that data; two writers |
 //! | … in a preview, or beside one | the preview would write to files or a device that another service uses | |
+//! | services are created or changed, but not rolled back | a database directory gets a second server | |
 //! | a service is rebalanced | it discards an anonymous volume | |
 //! | an update releases a host path | | its files |
 //! | services are removed | | their anonymous volumes |
@@ -40,11 +41,12 @@ pub(crate) mod stacks;
 mod tests;
 
 use super::{
-    anonymous_data, data_warnings, inner_volumes, operations, slot_data, untied_writers, volumes,
+    anonymous_data, data_warnings, inner_volumes, operations, second_servers, slot_data,
+    untied_writers, volumes,
 };
 use crate::backup_sets::BackupSet;
 use crate::host_paths;
-use crate::model::{NodeId, Operation, Service, ServiceSpec, Timestamp, printable};
+use crate::model::{NodeId, Operation, Service, ServiceId, ServiceSpec, Timestamp, printable};
 use crate::state::State;
 
 pub use nodes::{NodeAction, unnamed_data};
@@ -70,6 +72,13 @@ pub enum Request<'a> {
     PutInPreview(&'a ServiceSpec),
     /// `service update --allow-data-loss` gives a service this specification, and may release its host paths.
     ReleaseHostPaths(&'a Service, &'a ServiceSpec),
+    /// A user gives services these specifications together, without `--allow-data-loss`. Rollbacks and restores do not ask.
+    RunServers {
+        /// They are normalized.
+        specs: &'a [&'a ServiceSpec],
+        /// The services that the same request removes.
+        removed: &'a [ServiceId],
+    },
     /// `service rebalance`.
     Rebalance(&'a Service),
     /// `service rm` and `stack rm`, with names or identifiers.
@@ -146,6 +155,8 @@ pub enum RefusalKind {
     AnonymousData,
     /// A stack would write to the database of another one, or a preview to what another service uses.
     SecondWriter,
+    /// The directory of a database would get another server.
+    SecondServer,
     /// Several nodes have the name.
     AmbiguousNode,
     /// A task on a node that is down may still write.
@@ -178,6 +189,9 @@ pub fn assess(state: &State, request: Request<'_>) -> Result<Vec<Loss>, Refusal>
         Request::PutInPreview(spec) => {
             previews::check(state, spec, previews::Origin::Preview).map(|()| Vec::new())
         }
+        Request::RunServers { specs, removed } => RefusalKind::SecondServer
+            .refuse(second_servers::refusal(state, specs, removed))
+            .map(|()| Vec::new()),
         Request::Rebalance(service) => {
             let refusal = anonymous_data::hinders_rebalance(state, service);
             let moves = |_: &String| crate::rebalance::start(state, &service.id).is_some();
@@ -275,6 +289,7 @@ fn put_service(
         .into_iter()
         .chain(untied_writers::of_spec(state, spec));
     losses.extend(writers.map(|text| LossKind::SharedWrites.unnamed(text)));
+    losses.extend(second_servers::emptied(state, spec).map(|text| LossKind::Data.unnamed(text)));
     losses.extend(data_warnings::stops_first(spec).map(|text| LossKind::Note.unnamed(text)));
     Ok(losses)
 }

@@ -8,8 +8,9 @@
 
 use std::net::IpAddr;
 
-use super::stacks::{MAX_SLOTS, expand, nodes, possible_specs};
+use super::stacks::{nodes, possible_specs};
 use super::{Refusal, RefusalKind};
+use crate::data::storage::{MAX_SLOTS, expand};
 use crate::model::{
     Mount, MountKind, NAMESPACE_LABEL, ServiceSpec, StackPhase, VolumeDriver, printable,
 };

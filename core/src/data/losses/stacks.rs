@@ -3,34 +3,22 @@
 //! A stack *claims* the volumes that it declares without `external`, the paths of hosts that it mounts, and what
 //! `service update --mount-add` gives its services.
 //!
-//! | the other service | this stack claims the files | this service does not |
-//! |---|---|---|
-//! | is a database of another stack | refused; a warning and a finding if it runs so already | a warning if it is a database, too |
-//! | is of another stack that claims them | a warning, for a volume | |
-//! | is a database without a stack | a warning if it is a database, too | the same |
+//! | the other service | this stack claims the files |
+//! |---|---|
+//! | is a database of another stack | refused; a warning and a finding if it runs so already |
+//! | is of another stack that claims them | a warning, for a volume |
+//!
+//! A second server of a database is refused with or without a claim (`second_servers`).
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Loss, LossKind, Refusal, RefusalKind};
+use crate::data::storage::{MAX_SLOTS, Storage, storages};
 use crate::model::{
-    Database, Mount, MountKind, NAMESPACE_LABEL, NodeId, Part, Placeholder, ServiceSpec,
-    UpdateStatus, printable, template,
+    Database, Mount, MountKind, NAMESPACE_LABEL, NodeId, ServiceSpec, UpdateStatus, printable,
 };
 use crate::rules::constraint::all_hold;
 use crate::state::State;
-
-/// The first slots show a conflict as well as all of them.
-pub(super) const MAX_SLOTS: u32 = 16;
-
-/// Files that mounts of different services can have in common.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-enum Storage {
-    Volume(String),
-    /// The server and the export. Volumes with different names may mount the same one.
-    Export(String, String),
-    /// Each host may have other files there.
-    Path(String),
-}
 
 /// A writable mount of a service.
 struct Writer<'a> {
@@ -108,15 +96,10 @@ fn assess_writers(state: &State, own: &[(Storage, Writer<'_>)]) -> Result<Vec<Lo
             }
             let is_shared =
                 writer.is_claim && other.is_claim && !matches!(storage, Storage::Path(_));
-            if is_intruder || is_shared || is_database_twice {
-                losses.entry(&writer.mount.source).or_insert_with(|| {
-                    let text = if writer.is_claim {
-                        advice()
-                    } else {
-                        describe(writer, other)
-                    };
-                    text + "\n"
-                });
+            if is_intruder || is_shared {
+                losses
+                    .entry(&writer.mount.source)
+                    .or_insert_with(|| advice() + "\n");
             }
         }
     }
@@ -274,55 +257,4 @@ fn writers(spec: &ServiceSpec) -> Vec<(Storage, Writer<'_>)> {
         ))
     });
     writers
-}
-
-/// `None` if only this service can have the files.
-fn storages(spec: &ServiceSpec, mount: &Mount, slot: u32) -> Option<Vec<Storage>> {
-    let expand = |text: &str| expand(spec, text, slot);
-    if mount.kind == MountKind::Bind {
-        return Some(vec![Storage::Path(expand(&mount.source)?)]);
-    }
-    let driver = &mount.options.volume.driver;
-    let device = driver
-        .options
-        .get("device")
-        .filter(|device| device.contains('/'))
-        .and_then(|device| expand(device));
-    let device = device.map(|device| {
-        if !driver.is_shared() {
-            return Storage::Path(device);
-        }
-        let mut options = driver
-            .options
-            .get("o")
-            .into_iter()
-            .flat_map(|options| options.split(','));
-        let server = options.find_map(|option| option.strip_prefix("addr="));
-        Storage::Export(server.unwrap_or_default().to_owned(), device)
-    });
-    Some(
-        expand(&mount.source)
-            .map(Storage::Volume)
-            .into_iter()
-            .chain(device)
-            .collect(),
-    )
-}
-
-/// Replaces the placeholders in a name or a path. `None` if it is unique to a task or to this service.
-pub(super) fn expand(spec: &ServiceSpec, text: &str, slot: u32) -> Option<String> {
-    let parts = template(text.trim_end_matches('/'))
-        .ok()?
-        .into_iter()
-        .map(|part| match part {
-            Part::Text(text) => Some(text.into_owned()),
-            Part::Placeholder(Placeholder::ServiceName) => Some(spec.name.clone()),
-            Part::Placeholder(Placeholder::TaskSlot) => Some(slot.to_string()),
-            Part::Placeholder(node @ (Placeholder::NodeHostname | Placeholder::NodeId)) => {
-                Some(format!("{node:?}"))
-            }
-            Part::Placeholder(_) => None,
-            Part::Property(property) => Some(property.value(&spec.labels, "")),
-        });
-    parts.collect()
 }

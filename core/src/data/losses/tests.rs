@@ -78,7 +78,7 @@ fn a_stack_does_not_become_the_second_writer_of_a_database() {
         (
             ("data", DATABASE, ""),
             ("data", DATABASE, "external"),
-            "warned",
+            "accepted",
         ),
         (
             ("data", DATABASE, "external"),

@@ -9,6 +9,7 @@ use crate::model::{
 };
 use crate::recovery::{self, Survivor};
 use crate::rules::members::MemberVolumes;
+use crate::second_servers;
 use crate::state::State;
 
 /// What the leader does next about the volumes of a backup set.
@@ -51,6 +52,11 @@ pub fn on_new_host(
     let mut state = backup.clone().led_by(None);
     state.cluster = Some(Arc::new(cluster));
     state.staged.clear();
+    // No task of the backup is known to run.
+    second_servers::limit_restored(
+        &State::default(),
+        state.services.values_mut().map(Arc::make_mut),
+    );
     for node in state.nodes.values_mut() {
         await_report(Arc::make_mut(node), &host, now);
     }

@@ -16,6 +16,7 @@ use crate::model::{
 };
 use crate::random::Random;
 use crate::rules::{STACK_INSTANCES, is_in_force};
+use crate::second_servers;
 use crate::state::State;
 
 /// More certificates would not fit into one log entry. The cluster orders the others again.
@@ -54,7 +55,8 @@ pub fn plan(
         return Err(RestoreError::Newer(saved.schema));
     }
     let mut parts = networks(state, backup)?;
-    let (wanted, notes) = accepted::services(state, backup);
+    let (mut wanted, mut notes) = accepted::services(state, backup);
+    notes.extend(second_servers::limit_restored(state, wanted.iter_mut()));
     let versions = files(state, backup, &wanted, &mut parts);
     services(state, &wanted, &versions, &mut parts)?;
     let is_new = |file: &&StoredFile| {

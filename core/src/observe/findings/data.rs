@@ -99,6 +99,16 @@ fn absent(
     vec![found.posted(kind, name, Some(now))]
 }
 
+pub(super) fn second_servers(state: &State) -> impl Iterator<Item = Finding> {
+    let problems = crate::second_servers::problems(state).into_iter();
+    problems.map(|problem| {
+        Problem
+            .of("volumes", problem.text, &problem.remedy)
+            .named("second-server")
+            .about(FindingObject::Service(problem.service.to_owned()))
+    })
+}
+
 pub(super) fn unchecked_dumps(service: &crate::model::Service) -> impl Iterator<Item = Finding> {
     let texts = backup_schedule::unchecked_dumps(&service.spec);
     texts.map(|text| {

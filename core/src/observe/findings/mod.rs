@@ -98,7 +98,8 @@ pub enum FindingLevel {
     Ok,
     /// There is nothing to show, but an earlier failure is not known to be over.
     Unclear,
-    /// It needs attention. Trouble of services and volumes is never more, because scripts check hosts with `doctor`.
+    /// It needs attention. Trouble of services and volumes is more only if it damages data, because scripts check hosts
+    /// with `doctor`.
     Warning,
     /// It makes `doctor` fail.
     Problem,
@@ -124,6 +125,7 @@ pub fn all(state: &State, now: Timestamp) -> Vec<Finding> {
             .named("database-shared")
             .about(FindingObject::Service(service.to_owned()))
     }));
+    found.extend(data::second_servers(state));
     found.extend(aws::find(state, now));
     let names = certificates::wanted(state).into_iter();
     found.extend(names.filter_map(|name| certificate(state, name, now)));

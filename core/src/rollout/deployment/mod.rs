@@ -61,7 +61,7 @@ use crate::rules::guards::with_warning;
 use crate::state::State;
 use crate::verdict::{self, Aim, Goal, Report, Verdict};
 
-pub use rollback::{NoRollback, rollback, target};
+pub use rollback::{NoRollback, limited_by_rollback, rollback, target};
 pub use warnings::{rollback_warnings, warnings};
 
 /// How long staged changes wait for the next one. A client sends one request after the other.

@@ -8,6 +8,7 @@
 //! | volumes, their marks for backups, and networks | a rollback loses no data |
 //! | registry credentials, certificates and the passwords of guards | the earlier ones may have expired or leaked |
 //! | the number of tasks that autoscaling chose | the load has not changed |
+//! | one server for the directory of a database | a second one destroys it |
 //! | whether a user has paused a job | an incident often begins with that |
 
 use std::mem::discriminant;
@@ -22,6 +23,7 @@ use crate::model::{
 use crate::random::Random;
 use crate::restart_policy::is_over;
 use crate::safe_rollback::{self, DataConflict};
+use crate::second_servers;
 use crate::state::State;
 use crate::verdict::is_one_time;
 
@@ -163,6 +165,40 @@ fn differs(state: &State, target: &Deployment) -> bool {
 /// The changes that return a stack to a deployment.
 #[must_use]
 pub fn rollback(state: &State, target: &Deployment, random: &mut Random) -> Vec<StackChange> {
+    let mut changes = earlier_versions(state, target, random);
+    limit_servers(state, &mut changes);
+    changes
+}
+
+/// Names the databases that a [`rollback`] gives fewer replicas than the deployment had.
+#[must_use]
+pub fn limited_by_rollback(state: &State, target: &Deployment) -> Vec<String> {
+    limit_servers(
+        state,
+        &mut earlier_versions(state, target, &mut Random::new(0)),
+    )
+}
+
+fn limit_servers(state: &State, changes: &mut [StackChange]) -> Vec<String> {
+    let is_changed = |service: &Service| {
+        changes.iter().any(|change| match change {
+            StackChange::PutService { spec, .. } => spec.name == service.spec.name,
+            StackChange::RemoveService(id) => *id == service.id,
+            _ => false,
+        })
+    };
+    let staying = state
+        .services()
+        .filter(|it| !it.removing && it.spec.one_off.is_none() && !is_changed(it));
+    let staying = Vec::from_iter(staying.map(|service| &service.spec));
+    let specs = changes.iter_mut().filter_map(|change| match change {
+        StackChange::PutService { spec, .. } => Some(&mut **spec),
+        _ => None,
+    });
+    second_servers::limit_all(state, specs.collect(), &staying)
+}
+
+fn earlier_versions(state: &State, target: &Deployment, random: &mut Random) -> Vec<StackChange> {
     let mut later = state.history(&target.stack);
     later.retain(|one| one.number > target.number);
     let was_changed = |spec: &&ServiceSpec| later.iter().any(|one| one.has_changed(&spec.name));

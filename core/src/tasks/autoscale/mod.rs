@@ -7,6 +7,7 @@
 //! - Scaling out needs two reports above the target. Scaling in needs 5 minutes below it, and removes one task a
 //!   minute. A new leader restarts both waiting times.
 //! - Nothing is scaled while an update runs or is paused.
+//! - A database whose replicas would share one directory is not scaled out.
 //! - The range and the number of tasks are not part of a version. A rollback and a whole new specification keep both.
 
 use std::collections::BTreeMap;
@@ -73,6 +74,9 @@ impl Autoscaler {
             let Some((trend, replicas)) = load.wanted() else {
                 continue;
             };
+            if trend == Trend::Out && crate::second_servers::must_not_grow(state, service) {
+                continue;
+            }
             let known = before.get(&service.id).filter(|(known, _)| *known == trend);
             let since = known.map_or(now, |(_, since)| *since);
             self.0.insert(service.id.clone(), (trend, since));

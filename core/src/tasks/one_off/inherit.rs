@@ -36,7 +36,7 @@ pub(crate) fn job(
     if let Some(container) = task.containers.first_mut() {
         let kind = match step {
             Some(_) => OneOff::STEP,
-            None if command.names_program() => OneOff::RUN,
+            None if command.names_program() && !starts_database(parent, command) => OneOff::RUN,
             None => OneOff::SOLE_RUN,
         };
         if step.is_some() {
@@ -77,6 +77,18 @@ pub(crate) fn job(
     }
     spec.normalize();
     spec
+}
+
+/// Whether a command only spells out the server of the parent's database.
+pub(super) fn starts_database(parent: &Service, command: &OneOffCommand) -> bool {
+    parent.spec.task.container().is_some_and(|own| {
+        let mut container = own.clone();
+        command.apply_to(&mut container);
+        let is_own_command =
+            (&container.entrypoint, &container.args) == (&own.entrypoint, &own.args);
+        container.starts_database()
+            || (is_own_command && !parent.spec.database_servers().is_empty())
+    })
 }
 
 fn task(state: &State, parent: &Service) -> TaskSpec {

@@ -43,6 +43,17 @@ pub enum NoRun {
         /// The name of the service.
         service: String,
     },
+    /// The command starts the server of a database that runs.
+    #[error(
+        "task {task} writes to {data}, and this command would start a second database server there: specify a client, \
+         or first scale the service to 0"
+    )]
+    SecondServer {
+        /// The name of the task.
+        task: String,
+        /// The volume or path.
+        data: String,
+    },
     /// The service's own program would join the database under the name of a member.
     #[error(
         "service {0} has a primary, and another instance would compete with its members: specify a command, as in \
@@ -107,9 +118,13 @@ pub fn run(
         container.engine.settings.open_stdin = streams.input.then_some(true);
     }
     spec.validate()?;
-    if !command.names_program()
+    if spec.task.is_sole_writer()
         && let Some((task, data)) = writer(state, &spec)
     {
+        if command.names_program() {
+            let task = task.name();
+            return Err(NoRun::SecondServer { task, data });
+        }
         return Err(NoRun::NeedsCommand {
             task: task.name(),
             data,

@@ -58,6 +58,7 @@ use crate::one_off;
 use crate::random::Random;
 use crate::rules::work;
 use crate::scheduler::{dependencies, displacement, is_awaited};
+use crate::second_servers;
 use crate::state::State;
 use crate::wal;
 
@@ -92,7 +93,8 @@ pub fn reconcile(state: &State, now: Timestamp, seed: u64) -> Vec<Decision> {
             reap::service(&mut pass, service);
             continue;
         }
-        if let Some(command) = one_off::clean_up(state, service, now) {
+        let command = one_off::clean_up(state, service, now);
+        if let Some(command) = command.or_else(|| second_servers::scale_down(state, service)) {
             pass.decisions.push(command.into());
             continue;
         }

@@ -2,7 +2,8 @@
 //!
 //! The orchestrator orders the tasks of one slot (`Slot::has_writer`), and an agent those of one node. This module covers
 //! the rest: writers of other services and slots, and writers on a host that no longer reports. The new task stays
-//! pending, with the reason. The same applies around a `swarmlet run` without a command (`rules/sole_writer.rs`).
+//! pending, with the reason. The same applies around a `swarmlet run` without a command (`rules/sole_writer.rs`),
+//! and to the servers of a database (`second_servers/turns.rs`).
 //!
 //! | the earlier task | the new one |
 //! |---|---|
@@ -20,6 +21,7 @@ use crate::decision::{Decision, Effect};
 use crate::model::released_texts::HAS_LEFT;
 use crate::model::{Node, NodeState, Service, Task, TaskState};
 use crate::rules::sole_writer;
+use crate::second_servers::Turns;
 use crate::state::State;
 
 /// Returns the tasks of a group that may be placed, and records why the others wait.
@@ -33,10 +35,14 @@ pub(super) fn admit<'a>(
         true => state.tasks().filter_map(|one| writer(state, one)).collect(),
         false => Vec::new(),
     };
+    let mut turns = tasks
+        .first()
+        .and_then(|first| Turns::new(state, first, decisions));
     tasks.retain(|task| {
         let reason = earlier.iter().find_map(|writer| writer.blocks(state, task));
         let reason = reason.or_else(|| sole_writer::obstacle(state, task));
-        let Some(reason) = reason.or_else(|| super::volumes::earlier_copy(state, task)) else {
+        let reason = reason.or_else(|| super::volumes::earlier_copy(state, task));
+        let Some(reason) = reason.or_else(|| turns.as_mut()?.obstacle(state, task)) else {
             return true;
         };
         decisions.extend(wait(task, reason, Effect::HeldBack));

@@ -232,6 +232,45 @@ pub(super) fn careless_scenario(mut random: Random, ignored: &str) -> String {
     draw.text
 }
 
+/// An operator who scales, updates, copies and rolls back a database, with every order and strategy.
+pub(super) fn careless_database_scenario(mut random: Random, ignored: &str) -> String {
+    let seed = random.below(1_000_000);
+    let mut draw = Draw::cluster(random, seed, 3, 0);
+    let kind = draw.pick(&["volume", "volume", "nfs", "path"]);
+    let store = format!("store={kind}|store={kind}|store={kind}-per-slot");
+    let update = "|order=start-first|order=start-first|max=200|canary=50%|blue-green \
+                  |rollback-order=start-first|rollback-max=200 |action=rollback monitor=2s deadline=20s";
+    let version = "image=postgres:17|image=postgres:18|image=postgres:broken ||force |||step=exit=9s|step=crash=1s";
+    let size = "||replicas=0|replicas=2|replicas=3|autoscale";
+    let commands = [
+        format!("yes put a pg {store} {version} {update} {size} |port=5432:5432"),
+        format!("yes put a|b copy {store} {update} {size} |port=5432:5432"),
+        "yes put c global store=nfs mode=global |on=n2".to_owned(),
+        format!("yes edit pg|pg|copy {version} {update}"),
+        format!("yes edit pg {version} store={kind}-per-slot replicas=2|replicas=3"),
+        format!("yes edit pg store={kind} replicas=1"),
+        "yes edit pg|pg|copy replicas=0|replicas=1|replicas=1|replicas=2|autoscale".to_owned(),
+        "rollback pg|pg|copy".to_owned(),
+        "yes stack-rollback|stack-rollback|stack-rm a|a|b".to_owned(),
+        "kill|rebalance pg".to_owned(),
+        "one-off pg its-program|exit=3s".to_owned(),
+        "drain|active|active NODE".to_owned(),
+        "cluster-backup|cluster-restore|leader-change".to_owned(),
+        "load 0|300".to_owned(),
+    ];
+    draw.say(&format!("careless ignoring={ignored}"));
+    draw.say(&format!(
+        "yes put a pg store={kind} |order=start-first|max=200 |action=rollback monitor=2s"
+    ));
+    draw.say("run 9s");
+    for _ in 0..12 + draw.random.below(12) {
+        let command = draw.random.below(commands.len() as u64) as usize;
+        draw.say(&commands[command]);
+        draw.say("run 0s|1s|2s|4s|9s|14s");
+    }
+    draw.text
+}
+
 impl Draw {
     fn cluster(random: Random, seed: u64, nodes: u64, managers: u64) -> Self {
         let mut draw = Self {

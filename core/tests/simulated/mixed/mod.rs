@@ -114,9 +114,29 @@ fn slow_a_careless_operator_makes_many_more_mistakes() {
 }
 
 #[test]
+fn a_careless_operator_gives_no_database_a_second_server() {
+    Search::with_careless_databases(0..runs(12)).check();
+    let is_found = (0..RUNS).any(|number| {
+        let scenario =
+            draw::careless_database_scenario(Random::for_version(1, number), "SecondServer");
+        let breaches = play(&scenario, Trace::Off).breaches;
+        breaches
+            .iter()
+            .any(|breach| breach.promise == promises::ONE_SERVER)
+    });
+    assert!(is_found, "no scenario needs the refusal");
+}
+
+#[test]
+fn slow_a_careless_operator_changes_many_more_databases() {
+    Search::with_careless_databases(MOST_RUNS..MOST_RUNS + runs(SLOW_RUNS)).check();
+}
+
+#[test]
 fn the_careless_operator_needs_each_refusal() {
     for (ignored, promise) in [
-        ("SecondWriter", writes::KEPT),
+        // Each of the two refuses the database of another stack.
+        ("SecondWriter,SecondServer", writes::KEPT),
         ("NeedlessRestore", play::operator::MEMBER),
         ("AmbiguousNode", play::operator::MEANT),
     ] {
@@ -340,6 +360,17 @@ impl Search {
         let mut search = Self::run(0..0);
         for number in numbers {
             search.add(&draw::careless_scenario(
+                Random::for_version(search.seed, number),
+                "",
+            ));
+        }
+        search
+    }
+
+    fn with_careless_databases(numbers: Range<u64>) -> Self {
+        let mut search = Self::run(0..0);
+        for number in numbers {
+            search.add(&draw::careless_database_scenario(
                 Random::for_version(search.seed, number),
                 "",
             ));

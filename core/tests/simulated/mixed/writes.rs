@@ -37,8 +37,6 @@ pub(super) struct Writes {
     restores: BTreeMap<OperationId, Restore>,
     /// What each move has copied of a volume. The target keeps it if the source is destroyed.
     copied: BTreeMap<(OperationId, String), Content>,
-    /// The volumes that a stack has declared `external` despite a warning.
-    pub(super) shared: BTreeSet<String>,
 }
 
 impl Writes {
@@ -117,7 +115,6 @@ impl Writes {
             // Two databases on the same files destroy them.
             if stacks.len() > 1 && name == "data" {
                 content.clear();
-                expected.retain(|_| !self.shared.contains(&name));
             }
             if !expected.is_subset(content) {
                 lost = Some(format!("{} lacks writes of volume {name}", tasks[0].name()));

@@ -19,6 +19,7 @@
 //!
 //! A line that is refused has no effect, so any part of a scenario is a scenario.
 
+mod databases;
 mod ending;
 mod hosts;
 pub(super) mod operator;

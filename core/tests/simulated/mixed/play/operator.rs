@@ -1,7 +1,7 @@
 //! A careless operator. Each command has `--yes`, and goes through `losses::assess` as in a manager.
 //!
 //! ```text
-//! careless [ignoring=KIND]                 begins to track writes; a refusal of this kind is switched off
+//! careless [ignoring=KIND,…]               begins to track writes; refusals of these kinds are switched off
 //! yes deploy STACK [own|external]          `shop` is the whole site; others have its plain database, on the same volume
 //! yes deploy STACK of-pr                   it mounts the volume of the preview `pr`
 //! yes preview STACK TIME|never own|fixed|external
@@ -11,6 +11,7 @@
 //! yes recover VOLUME                       a restore without a set, for a volume that was listed on a lost host
 //! yes volume-use|copy-rm|move VOLUME NODE
 //! yes replace-host NODE                    the host is destroyed, and a new one joins under its name
+//! yes put … · yes edit …                   see databases.rs
 //! yes node-rm NODE · yes remove-lost       the first uses the name, the second the identifiers
 //! ```
 
@@ -81,6 +82,8 @@ impl Player {
                 let expiry = seconds.map_or(ExpiryChange::Lift, ExpiryChange::After);
                 self.start_deployment(stack, changes, None, expiry)
             }
+            ["put", stack, name, ref options @ ..] => self.put_database(stack, name, options),
+            ["edit", name, ref options @ ..] => self.edit_database(name, options),
             ["stack-delete", stack] => self.delete_stack(stack),
             ["stack-rollback", stack] => {
                 let simulation = &mut self.simulation;
@@ -130,11 +133,10 @@ impl Player {
         self.operator.as_mut().unwrap()
     }
 
-    fn assess(&self, request: Request<'_>) -> Result<Vec<Loss>> {
+    pub(super) fn assess(&self, request: Request<'_>) -> Result<Vec<Loss>> {
+        let mut ignored = self.operator.as_ref().unwrap().ignored.split(',');
         match losses::assess(&self.simulation.state, request) {
-            Err(refusal)
-                if format!("{:?}", refusal.kind) == self.operator.as_ref().unwrap().ignored =>
-            {
+            Err(refusal) if ignored.any(|kind| kind == format!("{:?}", refusal.kind)) => {
                 Ok(Vec::new())
             }
             answer => Ok(answer?),
@@ -177,31 +179,33 @@ impl Player {
         specs.collect()
     }
 
-    fn start_deployment(
+    pub(super) fn start_deployment(
         &mut self,
         stack: &str,
         changes: Vec<StackChange>,
         restores: Option<u32>,
         expiry: ExpiryChange,
     ) -> Result<()> {
-        let mut shared = Vec::new();
+        let (mut specs, mut removed) = (Vec::new(), Vec::new());
         for change in &changes {
-            if let StackChange::PutService { spec, .. } = change {
-                let losses = self.assess(put(spec))?.into_iter();
-                // Only `external` makes a warning enough.
-                let mut mounts = spec.task.containers[0].mounts.iter();
-                let is_external = mounts.all(|mount| mount.options.volume.labels.is_empty());
-                shared.extend(
-                    losses
-                        .filter(|loss| is_external && loss.kind == LossKind::SharedWrites)
-                        .filter_map(|loss| loss.volume),
-                );
+            match change {
+                StackChange::PutService { spec, .. } => {
+                    self.assess(put(spec))?;
+                    specs.push(&**spec);
+                }
+                StackChange::RemoveService(id) => removed.push(id.clone()),
+                _ => {}
             }
+        }
+        if restores.is_none() {
+            self.assess(Request::RunServers {
+                specs: &specs,
+                removed: &removed,
+            })?;
         }
         start(&mut self.simulation, changes, |new| {
             (new.stack, new.restores, new.expiry) = (stack.to_owned(), restores, expiry);
         })?;
-        self.operator().writes.shared.extend(shared);
         Ok(())
     }
 
@@ -241,6 +245,16 @@ impl Player {
     fn scale(&mut self, name: &str, replicas: &str) -> Result<()> {
         let before = self.simulation.state.clone();
         let service = before.service_named(name).context("no such service")?;
+        let mut scaled = service.spec.clone();
+        options::set(
+            &mut self.simulation,
+            &mut scaled,
+            &format!("replicas={replicas}"),
+        );
+        self.assess(Request::RunServers {
+            specs: &[&scaled],
+            removed: &[],
+        })?;
         self.stack
             .command(&mut self.simulation, name, ("scale", &[replicas]))?;
         let goal = Goal {

@@ -8,6 +8,7 @@ mod loader;
 mod order;
 mod primary;
 mod routes;
+mod servers;
 mod slot_data;
 mod work;
 mod writers;
@@ -23,6 +24,7 @@ use crate::simulation::Simulation;
 
 pub(super) use data::refused_move;
 pub(super) use loader::is_loader;
+pub(super) use servers::{DATA_DIRECTORY, ONE_SERVER};
 
 /// A decision that is written late takes this long.
 const DECIDED_WITHIN: Duration = Duration::from_secs(5);
@@ -56,6 +58,7 @@ fn watches() -> Vec<Box<dyn Watch>> {
         Box::new(primary::OperationsKnowRoles),
         Box::<routes::RoutesWait>::default(),
         Box::new(routes::GuardsHold),
+        Box::new(servers::OneServer),
         Box::new(slot_data::DataPassesOn),
         Box::<work::DueTimes>::default(),
         Box::<work::HoldsWait>::default(),
