@@ -102,5 +102,6 @@ pub(super) fn runtime<R: Into<Reply>>(
     let runtime = DockerRuntime::new(Some(&host)).unwrap();
     // No script has a container of version 0.3.0, so none needs to answer the search for one.
     runtime.has_no_coverings.store(true, Ordering::Relaxed);
+    *runtime.data_root.lock().unwrap() = Some(directory.path().to_owned());
     (runtime, count, directory)
 }

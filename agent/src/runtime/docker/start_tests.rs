@@ -131,7 +131,7 @@ async fn a_start_takes_five_requests_and_a_burst_asks_common_questions_once() {
         ("GET /containers/json", 8),
         ("POST /containers/create", 8 + 1),
         ("POST /containers/ID/start", 8),
-        ("GET /containers/ID/json", 8 + 1),
+        ("GET /containers/ID/json", 8 + 2),
         ("DELETE /containers/ID", 1),
         ("GET /networks/swarmlet-default", 1),
         ("GET /networks", 1),

@@ -50,19 +50,18 @@ impl DockerRuntime {
         })
     }
 
+    pub(super) fn data_root(&self) -> Option<PathBuf> {
+        let root = self.data_root.lock();
+        root.unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
     /// Makes the last list survive a power cut. The engine finds its volumes by their directories, and syncs none of them.
     /// A removal counts as done once a list lacks the volume, so this also covers one that has outlasted its call or the daemon.
     async fn sync_list(&self) -> Result<(), RuntimeError> {
-        let data_root = || {
-            self.data_root
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-                .clone()
-        };
-        if data_root().is_none() {
+        if self.data_root().is_none() {
             self.describe_engine().await?;
         }
-        let Some(root) = data_root().filter(|_| self.is_local()) else {
+        let Some(root) = self.data_root().filter(|_| self.is_local()) else {
             return Ok(());
         };
         // A daemon that cannot see the engine's files cannot sync them either.

@@ -21,9 +21,9 @@
 pub(super) mod moves;
 
 use std::collections::BTreeMap;
-use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::{fs, io};
 
 use ring::digest::{SHA256, digest};
 use swarmlet_core::model::{MountKind, Succession, Task, Timestamp, slot_volume_name};
@@ -32,6 +32,7 @@ use swarmlet_proto::clock;
 use self::moves::Origin;
 use super::DockerRuntime;
 use super::inner_volumes::{blocking, is_one_off};
+use super::volumes::off_thread;
 use super::writable::{Writable, WritableKind, Writer};
 use crate::runtime::inner_directories::has_files;
 use crate::runtime::placeholder::expand_mount;
@@ -185,6 +186,9 @@ impl DockerRuntime {
         task: &Task,
         id: &str,
     ) -> Result<(), RuntimeError> {
+        if !self.may_have_copy(task).await? {
+            return Ok(());
+        }
         let Some(writer) = self.described(id).await?.as_ref().and_then(Writer::of) else {
             return Ok(());
         };
@@ -201,6 +205,27 @@ impl DockerRuntime {
             self.discard_copy(&copy).await;
         }
         Ok(())
+    }
+
+    /// Spares most starts a request to the engine.
+    async fn may_have_copy(&self, task: &Task) -> Result<bool, RuntimeError> {
+        let Some(root) = self.data_root() else {
+            return Ok(true);
+        };
+        let prefix = task.name() + ".";
+        off_thread(move || {
+            let mut volumes = fs::read_dir(root.join("volumes"))
+                .into_iter()
+                .flatten()
+                .flatten();
+            volumes.any(|volume| {
+                volume
+                    .file_name()
+                    .as_encoded_bytes()
+                    .starts_with(prefix.as_bytes())
+            })
+        })
+        .await
     }
 
     /// Creates the named volumes that the leader has added to a running task, so that backups and moves find them.
