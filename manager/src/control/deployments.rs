@@ -62,6 +62,9 @@ impl ControlService {
             if keeps_data && let StackChange::PutService { spec, .. } = &change {
                 losses::of_spec(&state, spec, &new_files, false)?;
             }
+            if let StackChange::PutService { spec, .. } = &change {
+                warnings.extend(losses::of_uploads(&state, spec, &new_files)?);
+            }
             changes.push(change);
         }
         self.check_services(&state, &id, &request.stack, &changes)?;

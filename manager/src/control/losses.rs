@@ -27,6 +27,15 @@ pub(super) fn of_spec(
     check(state, request)
 }
 
+/// Notes the changed files of a deployment that tasks will not get.
+pub(super) fn of_uploads(
+    state: &State,
+    spec: &ServiceSpec,
+    new_files: &[String],
+) -> Result<Vec<String>, Status> {
+    check(state, Request::UploadFiles(spec, new_files))
+}
+
 /// Refuses a second server for a database, unless the user allows the loss.
 pub(super) fn of_servers(
     state: &State,

@@ -67,6 +67,7 @@ pub(super) async fn changes(
                 let release = swarmlet_core::losses::Request::ReleaseHostPaths(service, spec);
                 warnings.extend(losses::check(state, release)?);
             }
+            warnings.extend(losses::of_uploads(state, spec, &new_files)?);
             warnings.extend(ports::access_warnings(state, &**spec));
             if request.stack.is_none() {
                 warnings.extend(ports::opened_routes(state, Some(spec)));

@@ -79,6 +79,8 @@ pub enum Request<'a> {
         /// The services that the same request removes.
         removed: &'a [ServiceId],
     },
+    /// A deployment gives a service this specification, and changes the configs with these names.
+    UploadFiles(&'a ServiceSpec, &'a [String]),
     /// `service rebalance`.
     Rebalance(&'a Service),
     /// `service rm` and `stack rm`, with names or identifiers.
@@ -192,6 +194,10 @@ pub fn assess(state: &State, request: Request<'_>) -> Result<Vec<Loss>, Refusal>
         Request::RunServers { specs, removed } => RefusalKind::SecondServer
             .refuse(second_servers::refusal(state, specs, removed))
             .map(|()| Vec::new()),
+        Request::UploadFiles(spec, names) => {
+            let ignored = slot_data::ignored_uploads(state, spec, names).into_iter();
+            Ok(ignored.map(|text| LossKind::Note.unnamed(text)).collect())
+        }
         Request::Rebalance(service) => {
             let refusal = anonymous_data::hinders_rebalance(state, service);
             let moves = |_: &String| crate::rebalance::start(state, &service.id).is_some();
@@ -276,8 +282,6 @@ fn put_service(
             }))?;
             losses.push(LossKind::Data.unnamed(loss));
         }
-        let ignored = slot_data::ignored_uploads(state, service, spec, new_files);
-        losses.extend(ignored.into_iter().map(|text| LossKind::Note.unnamed(text)));
         let discarded = anonymous_data::discarded(state, service, spec, new_files);
         losses.extend(
             discarded

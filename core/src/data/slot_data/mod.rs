@@ -176,11 +176,14 @@ impl<'a> DataNodes<'a> {
 /// configs that change.
 pub(crate) fn ignored_uploads(
     state: &State,
-    service: &Service,
     spec: &ServiceSpec,
     new_files: &[String],
 ) -> Vec<String> {
-    let live = state.tasks_of(&service.id).filter(|task| task.is_live());
+    let service = state.service_named(&spec.name);
+    let tasks = service
+        .into_iter()
+        .flat_map(|service| state.tasks_of(&service.id));
+    let live = tasks.filter(|task| task.is_live());
     let mut notes = Vec::new();
     for task in live {
         for (container, path) in task.slot_data() {
@@ -196,8 +199,8 @@ pub(crate) fn ignored_uploads(
             {
                 let name = task.name_of(container.owner(&task.service_name));
                 notes.push(format!(
-                    "task {name} has changed {}, so its successor keeps that file, and ignores your new version: to \
-                     always use your version, mount it with :ro",
+                    "note: task {name} has changed {}, so its successor keeps that file, and ignores your new version: to \
+                     always use your version, mount it with :ro\n",
                     printable(path)
                 ));
             }

@@ -117,7 +117,10 @@ fn detached(name: &str, old: &ContainerSpec, mounted: &BTreeSet<String>) -> Vec<
     let written = old.mounts.iter().filter(|mount| {
         mount.kind == MountKind::Volume && !mount.read_only && !mount.source.is_empty()
     });
-    let detached = written.filter(|mount| !mounted.contains(&mount.source));
+    // The cluster keeps these, although no file has them.
+    let kept = Vec::from_iter(old.slot_mounts(name));
+    let detached =
+        written.filter(|mount| !mounted.contains(&mount.source) && !kept.contains(mount));
     let warnings = detached.map(|mount| {
         let advice = match old.is_local_volume(mount) {
             true => ", or name the volume with x-volume",
