@@ -38,7 +38,7 @@ const DATABASE_NAMES: [&str; 21] = [
     "valkey", "keydb", "etcd", "elasticsearch", "opensearch", "clickhouse", "cassandra", "influxdb", "mssql", "neo4j",
 ];
 
-/// Parts of the names of images and programs that work beside a server.
+/// Parts of the names of images and programs that work next to a server.
 #[rustfmt::skip]
 const TOOL_NAMES: [&str; 16] = [
     "backup", "backrest", "barman", "wal-g", "restic", "borg", "rsync", "rclone", "dump", "restore", "cron", "exporter",

@@ -32,7 +32,7 @@ pub(crate) struct DatabaseServer<'a> {
 }
 
 impl DatabaseServer<'_> {
-    /// Whether the two would be two servers if they had one directory. A presumed server is one only beside its copy.
+    /// Whether the two would be two servers if they had one directory. A presumed server is one only next to its copy.
     pub(crate) fn rivals(&self, other: &Self) -> bool {
         let [own, theirs] = [self, other].map(|server| match server.database {
             "MariaDB" => "MySQL",

@@ -26,7 +26,7 @@ pub(crate) fn limit_restored<'a>(
     )
 }
 
-/// Limits specifications that return together, beside the `staying` ones. Says what it has changed.
+/// Limits specifications that return together, next to the `staying` ones. Says what it has changed.
 pub(crate) fn limit_all(
     state: &State,
     mut specs: Vec<&mut ServiceSpec>,
@@ -49,7 +49,7 @@ pub(crate) fn limit_all(
     notes
 }
 
-/// Limits the replicas of a specification that will run beside `others`, and says what it has changed. A global service
+/// Limits the replicas of a specification that will run next to `others`, and says what it has changed. A global service
 /// has no number to limit: its further tasks wait (`turns.rs`).
 fn limit<'a>(
     state: &State,

@@ -3,7 +3,7 @@
 //! | way to a second server | what prevents it |
 //! |---|---|
 //! | replicas, autoscaling, a mode, a release, another service | the request is refused (`refusal.rs`) |
-//! | a rollback or a restore | the specification gets one replica, or none beside another service (`limit.rs`) |
+//! | a rollback or a restore | the specification gets one replica, or none next to another service (`limit.rs`) |
 //! | a task that still stops, or has the directory of an earlier version | the new task gets no node (`turns.rs`) |
 //! | the update of a slot | it stops first (`model/update_order.rs`) |
 //! | `swarmlet run` | it must be the only writer (`rules/sole_writer.rs`) |
