@@ -229,7 +229,7 @@ impl VolumeDriver {
         })
     }
 
-    fn is_built_in(&self) -> bool {
+    pub(crate) fn is_built_in(&self) -> bool {
         matches!(self.name.as_str(), "" | "local")
     }
 }

@@ -10,10 +10,8 @@ use std::net::IpAddr;
 
 use super::stacks::{nodes, possible_specs};
 use super::{Refusal, RefusalKind};
-use crate::data::storage::{MAX_SLOTS, expand};
-use crate::model::{
-    Mount, MountKind, NAMESPACE_LABEL, ServiceSpec, StackPhase, VolumeDriver, printable,
-};
+use crate::data::storage::{MAX_SLOTS, Root, Storage, mount_options, sources};
+use crate::model::{Mount, NAMESPACE_LABEL, ServiceSpec, StackPhase, printable};
 use crate::state::State;
 
 /// Paths that hold no data, and that any number of containers use. A component may end with a number, as `nvidia0` does.
@@ -23,9 +21,6 @@ const WITHOUT_DATA: [&str; 21] = [
     "dev/nvidia-uvm", "dev/nvidia-uvm-tools", "dev/nvidiactl", "dev/random", "dev/urandom", "dev/zero", "dev/log",
     "etc/localtime", "etc/timezone", "proc", "run/docker.sock", "sys",
 ];
-
-/// The directory with a subdirectory for each of the engine's volumes.
-const ENGINE_VOLUMES: [&str; 4] = ["var", "lib", "docker", "volumes"];
 
 /// The request that gives a service its specification.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -37,21 +32,11 @@ pub(super) enum Origin {
     Other,
 }
 
-/// What a path starts from.
-#[derive(Debug, Clone, PartialEq, Eq)]
-enum Root {
-    Volume(String),
-    Host,
-    /// A file server, or a volume plugin.
-    Server(String),
-}
-
 /// Files or a device that a service uses.
 #[derive(Debug, Clone)]
 struct Access<'a> {
     spec: &'a ServiceSpec,
-    root: Root,
-    path: Vec<String>,
+    storage: Storage,
     /// The spelling in the specification.
     shown: String,
     is_written: bool,
@@ -94,7 +79,7 @@ pub(super) fn check(state: &State, spec: &ServiceSpec, origin: Origin) -> Result
 fn intrusion(state: &State, own: &Access<'_>, others: &[Access<'_>]) -> Option<String> {
     let (service, shown) = (&own.spec.name, printable(&own.shown));
     let other = others.iter().find(|other| own.touches(state, other));
-    let what = match (other, &own.root) {
+    let what = match (other, &own.storage.root) {
         (Some(other), _) => {
             let stack = stack(other.spec).map_or(String::new(), |it| format!(" of stack {it}"));
             let (name, theirs) = (&other.spec.name, printable(&other.shown));
@@ -105,7 +90,9 @@ fn intrusion(state: &State, own: &Access<'_>, others: &[Access<'_>]) -> Option<S
             if own.is_written
                 && !own.is_external
                 && !own.is_named_after_stack()
-                && others.iter().all(|other| other.root != own.root)
+                && others
+                    .iter()
+                    .all(|other| other.storage.root != own.storage.root)
                 && state.volume(name).is_some()
                 && !state.is_volume_of_preview(name) =>
         {
@@ -114,7 +101,7 @@ fn intrusion(state: &State, own: &Access<'_>, others: &[Access<'_>]) -> Option<S
         }
         _ => return None,
     };
-    let remedy = match own.root {
+    let remedy = match own.storage.root {
         Root::Volume(_) => {
             "put ${COMPOSE_PROJECT_NAME} into the volume's `name`, only for previews, or mount it read-only; to share the \
              files on purpose, declare the volume `external: true`"
@@ -145,20 +132,17 @@ fn occupied(own: &Access<'_>, preview: &Access<'_>) -> String {
 impl Access<'_> {
     /// Whether this access of a preview can change what the other one reads or writes.
     fn touches(&self, state: &State, other: &Self) -> bool {
-        let is_inside = self.path.starts_with(&other.path);
-        if !self.is_written
-            || self.is_external
-            || !(is_inside || other.path.starts_with(&self.path))
-        {
+        let is_inside = self.storage.path.starts_with(&other.storage.path);
+        if !self.is_written || self.is_external || !self.storage.is_nested_with(&other.storage) {
             return false;
         }
         // Tools for monitoring and backups read whole directories, with those of previews in them.
         let is_only_watched = is_inside && !other.is_written && {
-            let mut below = self.path[other.path.len()..].iter();
-            (other.root == Root::Host && other.path.is_empty())
+            let mut below = self.storage.path[other.storage.path.len()..].iter();
+            (other.storage.root == Root::Host && other.storage.path.is_empty())
                 || below.any(|part| stack(self.spec).is_some_and(|name| has_word(part, name)))
         };
-        match (&self.root, &other.root) {
+        match (&self.storage.root, &other.storage.root) {
             _ if is_only_watched => false,
             (Root::Volume(own), Root::Volume(theirs)) => {
                 let has_own_name = || {
@@ -183,13 +167,13 @@ impl Access<'_> {
     }
 
     fn includes(&self, other: &Self) -> bool {
-        self.root == other.root
-            && other.path.starts_with(&self.path)
+        self.storage.root == other.storage.root
+            && other.storage.path.starts_with(&self.storage.path)
             && (self.is_written || !other.is_written)
     }
 
     fn is_named_after_stack(&self) -> bool {
-        let (Root::Volume(name), Some(stack)) = (&self.root, stack(self.spec)) else {
+        let (Root::Volume(name), Some(stack)) = (&self.storage.root, stack(self.spec)) else {
             return false;
         };
         name.starts_with(&format!("{stack}_"))
@@ -224,115 +208,33 @@ fn accesses(spec: &ServiceSpec) -> Vec<Access<'_>> {
         let devices = container.engine.devices.iter();
         all.extend(devices.filter(|it| !it.is_cdi()).map(|device| Access {
             spec,
-            root: Root::Host,
-            path: components(&device.source),
+            storage: Storage::new(Root::Host, &device.source).resolved(),
             shown: format!("device {}", device.source),
             is_written: device.permissions.contains('w'),
             is_external: false,
         }));
     }
-    all.retain_mut(|access| {
-        if access.root == Root::Host {
-            resolve_host_path(access);
-        }
-        access.root != Root::Host || holds_data(&access.path)
-    });
+    all.retain(|access| access.storage.root != Root::Host || holds_data(&access.storage.path));
     all
 }
 
 fn of_mount<'a>(spec: &'a ServiceSpec, mount: &Mount, slot: u32) -> Vec<Access<'a>> {
-    // A component with the identifier of a task or a service is like no other, but its directory counts.
-    let expanded = |text: &str| {
-        let parts = text
-            .split('/')
-            .map(|part| expand(spec, part, slot).unwrap_or_else(|| format!("{{{}}}", spec.name)));
-        Vec::from_iter(parts).join("/")
-    };
-    let (volume, source) = (&mount.options.volume, expanded(&mount.source));
-    let access = |root, path: &str, shown, is_external| Access {
+    let volume = &mount.options.volume;
+    let declared_by = volume.labels.get(NAMESPACE_LABEL).map(String::as_str);
+    let accesses = sources(spec, mount, slot).into_iter().map(|source| Access {
         spec,
-        root,
-        path: components(&format!("{path}/{}", volume.subpath)),
-        shown,
+        shown: match source.device {
+            Some(device) => format!("{device} through {}", mount.describe())
+                .trim_end()
+                .to_owned(),
+            None => mount.describe(),
+        },
         is_written: !mount.read_only && !mount_options(&volume.driver).any(|it| it == "ro"),
-        is_external,
-    };
-    match mount.kind {
-        MountKind::Tmpfs => Vec::new(),
-        MountKind::Bind => vec![access(Root::Host, &source, mount.describe(), false)],
-        MountKind::Volume => {
-            let mut all = Vec::from_iter(devices(&volume.driver).map(|(root, path, device)| {
-                let shown = format!("{device} through {}", mount.describe());
-                access(root, &expanded(path), shown.trim_end().to_owned(), false)
-            }));
-            if !source.is_empty() {
-                let declared_by = volume.labels.get(NAMESPACE_LABEL).map(String::as_str);
-                let is_external = declared_by.is_none() || declared_by != stack(spec);
-                let root = Root::Volume(source);
-                all.push(access(root, "", mount.describe(), is_external));
-            }
-            all
-        }
-    }
-}
-
-fn mount_options(driver: &VolumeDriver) -> impl Iterator<Item = &str> {
-    let options = driver.options.get("o").into_iter();
-    options.flat_map(|options| options.split(',').map(str::trim))
-}
-
-/// The root, the path and the spelling of what a driver mounts. Each plugin has its own name for that option.
-fn devices(driver: &VolumeDriver) -> impl Iterator<Item = (Root, &str, &str)> {
-    let is_plugin = !driver.name.is_empty();
-    let options = driver.options.iter();
-    let devices = options.filter(move |(key, value)| {
-        let is_device = match key.as_str() {
-            "device" => true,
-            "mountpoint" | "path" | "remote" | "share" | "sshcmd" => is_plugin,
-            _ => false,
-        };
-        is_device && value.contains('/')
+        is_external: matches!(source.storage.root, Root::Volume(_))
+            && (declared_by.is_none() || declared_by != stack(spec)),
+        storage: source.storage.join(&volume.subpath).resolved(),
     });
-    devices.map(move |(_, device)| {
-        let share = device.strip_prefix("//");
-        let share = share.filter(|_| !mount_options(driver).any(|it| it.ends_with("bind")));
-        let (server, path) = match (share, device.split_once(":/")) {
-            (Some(share), _) => share.split_once('/').unwrap_or((share, "")),
-            (None, Some(export)) if !device.starts_with('/') => export,
-            _ if is_plugin => (driver.name.trim_end_matches(":latest"), device.as_str()),
-            _ => return (Root::Host, device.as_str(), device.as_str()),
-        };
-        let address = mount_options(driver).find_map(|option| option.strip_prefix("addr="));
-        let server = address.unwrap_or(server).trim_matches(['[', ']', '.']);
-        (Root::Server(server.to_lowercase()), path, device.as_str())
-    })
-}
-
-fn components(path: &str) -> Vec<String> {
-    let mut parts = Vec::new();
-    for part in path.split('/') {
-        match part {
-            "" | "." => {}
-            ".." => drop(parts.pop()),
-            _ => parts.push(part.to_owned()),
-        }
-    }
-    parts
-}
-
-/// Follows what every host has: the link `/var/run`, and the engine's directory of volumes.
-fn resolve_host_path(access: &mut Access<'_>) {
-    let parts = Vec::from_iter(access.path.iter().map(String::as_str));
-    let skipped = match (&parts[..], parts.strip_prefix(&ENGINE_VOLUMES)) {
-        (["var", "run", ..], _) => 1,
-        (_, Some([name, ..])) => {
-            access.root = Root::Volume((*name).to_owned());
-            // The files are in `NAME/_data`.
-            parts.len().min(ENGINE_VOLUMES.len() + 2)
-        }
-        _ => 0,
-    };
-    access.path.drain(..skipped);
+    accesses.collect()
 }
 
 fn holds_data(path: &[String]) -> bool {

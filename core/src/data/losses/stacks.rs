@@ -13,7 +13,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Loss, LossKind, Refusal, RefusalKind};
-use crate::data::storage::{MAX_SLOTS, Storage, storages};
+use crate::data::storage::{MAX_SLOTS, Root, Storage, sources};
 use crate::model::{
     Database, Mount, MountKind, NAMESPACE_LABEL, NodeId, ServiceSpec, UpdateStatus, printable,
 };
@@ -94,8 +94,7 @@ fn assess_writers(state: &State, own: &[(Storage, Writer<'_>)]) -> Result<Vec<Lo
                 };
                 RefusalKind::SecondWriter.refuse(refusal)?;
             }
-            let is_shared =
-                writer.is_claim && other.is_claim && !matches!(storage, Storage::Path(_));
+            let is_shared = writer.is_claim && other.is_claim && storage.root != Root::Host;
             if is_intruder || is_shared {
                 losses
                     .entry(&writer.mount.source)
@@ -130,7 +129,7 @@ pub(crate) fn shared_databases(state: &State) -> Vec<(&str, String, &'static str
 }
 
 fn conflicts(state: &State, storage: &Storage, writer: &Writer<'_>, other: &Writer<'_>) -> bool {
-    let is_path = matches!(storage, Storage::Path(_));
+    let is_path = storage.root == Root::Host;
     let [own, theirs] =
         [writer, other].map(|writer| writer.mount.options.volume.subpath.trim_matches('/'));
     let is_within = |inner: &str, outer: &str| {
@@ -173,16 +172,16 @@ fn describe(writer: &Writer<'_>, other: &Writer<'_>) -> String {
 }
 
 fn remedy(storage: &Storage) -> &'static str {
-    match storage {
-        Storage::Volume(_) => {
+    match storage.root {
+        Root::Volume(_) => {
             "to give a stack its own, empty volume, put ${COMPOSE_PROJECT_NAME} into the volume's `name`, only for that \
              stack; to share the files on purpose, declare the volume `external: true` there, or mount it read-only"
         }
-        Storage::Export(..) => {
+        Root::Server(_) => {
             "give each stack its own `device`; to share the files on purpose, mount the other stack's volume as \
              `external: true`, or read-only"
         }
-        Storage::Path(_) => {
+        Root::Host => {
             "give each stack its own path, mount it read-only, or keep the services on different nodes with constraints; \
              to share the files on purpose, create a Docker volume that binds the path, and declare it `external: true`"
         }
@@ -230,9 +229,8 @@ fn writers(spec: &ServiceSpec) -> Vec<(Storage, Writer<'_>)> {
             .replicas()
             .filter(|_| mount.is_per_slot())
             .unwrap_or(1);
-        let storages =
-            (1..=slots.clamp(1, MAX_SLOTS)).filter_map(|slot| storages(spec, mount, slot));
-        writers.extend(storages.flatten().map(|storage| {
+        let sources = (1..=slots.clamp(1, MAX_SLOTS)).flat_map(|slot| sources(spec, mount, slot));
+        writers.extend(sources.filter(|source| !source.is_per_task).map(|source| {
             let writer = Writer {
                 stack: stack.map_or("", String::as_str),
                 spec,
@@ -242,7 +240,7 @@ fn writers(spec: &ServiceSpec) -> Vec<(Storage, Writer<'_>)> {
                     && (mount.kind == MountKind::Bind
                         || mount.options.volume.labels.get(NAMESPACE_LABEL) == stack),
             };
-            (storage, writer)
+            (source.storage, writer)
         }));
     }
     // A service may mount the same files at many targets.

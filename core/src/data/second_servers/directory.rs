@@ -2,7 +2,7 @@
 
 use std::ops::RangeInclusive;
 
-use crate::data::storage::{MAX_SLOTS, Storage, expand, storages};
+use crate::data::storage::{MAX_SLOTS, Root, Storage, expand, sources};
 use crate::model::{
     ConstraintOp, DatabaseServer, Part, Placeholder, ServiceMode, ServiceSpec, template,
 };
@@ -19,8 +19,7 @@ pub(super) struct Claim<'a> {
 /// One name of a data directory. A volume with a `device` has two.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Directory {
-    /// The kind of storage, its name, and the parts of the path.
-    path: Vec<String>,
+    storage: Storage,
     /// Whether each node has other files under this name.
     is_per_node: bool,
 }
@@ -127,7 +126,7 @@ pub(super) fn overlap(own: &[Directory], others: &[Directory]) -> Overlap {
         .iter()
         .flat_map(|one| others.iter().map(move |other| (one, other)));
     let same = pairs.filter(|(one, other)| {
-        one.path.starts_with(&other.path) || other.path.starts_with(&one.path)
+        one.storage.root == other.storage.root && one.storage.is_nested_with(&other.storage)
     });
     let found = same.map(|(one, other)| {
         if one.is_per_node || other.is_per_node {
@@ -148,44 +147,27 @@ pub(super) fn directories(
 ) -> Vec<Directory> {
     let (mount, mut found) = (server.mount, Vec::new());
     let driver = &mount.options.volume.driver;
-    let device = driver.options.get("device");
+    let has_device = driver.options.contains_key("device");
     for slot in slots {
         let Some(inside) = expand(spec, server.directory, slot) else {
             break;
         };
-        for storage in storages(spec, mount, slot).unwrap_or_default() {
-            let (root, path, is_per_node) = match storage {
-                Storage::Volume(name) => {
+        let sources = sources(spec, mount, slot).into_iter();
+        for source in sources.filter(|source| !source.is_per_task) {
+            let is_per_node = match &source.storage.root {
+                Root::Volume(name) => {
                     let is_local = spec.mode.is_global()
-                        || state.volume(&name).is_some_and(|it| it.is_per_node);
-                    let is_per_node = (!driver.is_shared() && is_local)
-                        || (driver.is_shared() && device.is_some())
-                        || names_node(&mount.source);
-                    (format!("volume {name}"), String::new(), is_per_node)
+                        || state.volume(name).is_some_and(|it| it.is_per_node);
+                    (!driver.is_shared() && is_local)
+                        || (driver.is_shared() && has_device)
+                        || names_node(&mount.source)
                 }
-                Storage::Export(host, path) => (
-                    format!("export {host}"),
-                    path,
-                    device.is_some_and(|it| names_node(it)),
-                ),
-                Storage::Path(path) => match volume_of_path(&path) {
-                    Some((name, rest)) => (format!("volume {name}"), rest.to_owned(), true),
-                    None => ("path".to_owned(), path, true),
-                },
+                Root::Server(_) => source.device.is_some_and(names_node),
+                Root::Host => true,
             };
-            let mut parts = vec![root];
-            for part in [&path, &mount.options.volume.subpath, &inside]
-                .into_iter()
-                .flat_map(|it| it.split('/'))
-            {
-                match part {
-                    "" | "." => {}
-                    ".." => parts.truncate((parts.len() - 1).max(1)),
-                    _ => parts.push(part.to_owned()),
-                }
-            }
+            let storage = source.storage.join(&mount.options.volume.subpath);
             let directory = Directory {
-                path: parts,
+                storage: storage.join(&inside).resolved(),
                 is_per_node: is_per_node || names_node(server.directory),
             };
             if !found.contains(&directory) {
@@ -194,11 +176,6 @@ pub(super) fn directories(
         }
     }
     found
-}
-
-/// The volume whose files are at a path below Docker's data directory, and the rest of that path.
-fn volume_of_path(path: &str) -> Option<(&str, &str)> {
-    path.rsplit_once("/volumes/")?.1.split_once("/_data")
 }
 
 fn names_node(text: &str) -> bool {
