@@ -202,9 +202,17 @@ impl PortSpec {
 }
 
 impl Service {
-    /// Whether it has the tasks of a specification. `service update --force` does not count as a change.
+    /// Whether it has the tasks of a specification. Neither `service update --force` nor a volume that the cluster has
+    /// given to a database counts as a change.
     pub(crate) fn has_tasks_of(&self, spec: &ServiceSpec) -> bool {
         let mut task = spec.task.clone();
+        let name = &self.spec.name;
+        for container in &self.spec.task.containers {
+            for mount in container.slot_mounts(name) {
+                let named = task.with_slot_mount(name, container.owner(name), &mount.target);
+                task = named.map_or(task, Into::into);
+            }
+        }
         if task.force_update != self.spec.task.force_update {
             task.force_update = self.spec.task.force_update;
         }

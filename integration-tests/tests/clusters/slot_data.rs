@@ -24,7 +24,7 @@ create() { name=$1; shift; s service create -q --name "$name" --stop-signal KILL
 write() { cat >compose.yaml <<END
 services:
   app: {image: $cache:1, stop_signal: KILL, environment: [V=$1], volumes: ["./app.db:/app.db", "./app.conf:/app.conf"]}
-  db: {image: $db:1, stop_signal: KILL, environment: [V=$1]}
+  db: {image: $db:1, stop_signal: KILL, environment: [V=$1], deploy: {update_config: {monitor: 10s}}}
 END
 }
 "#;
@@ -32,10 +32,10 @@ END
 const IMAGES: &str = r#"
 import() {
     mkdir -p tree/bin tree$2; cp /bin/busybox tree/bin; echo image$3 >tree$2/rows
-    tar -c -C tree . | docker import -c 'CMD ["/bin/busybox", "httpd", "-f"]' -c "ENV ROWS=$2/rows" -c "VOLUME $2" - $1:$3
+    tar -c -C tree . | docker import -c "CMD [\"/bin/busybox\", \"sh\", \"-c\", \"$4 exec /bin/busybox httpd -f\"]" -c "ENV ROWS=$2/rows" -c "VOLUME $2" - $1:$3
     rm -r tree
 }
-import $cache /data 1; import $cache /data 2; import $db /var/lib/mysql 1
+import $cache /data 1; import $cache /data 2; import $db /var/lib/mysql 1 ': >/var/lib/mysql/lock;'
 "#;
 
 #[track_caller]
@@ -87,7 +87,10 @@ fn a_database_without_a_mount_gets_a_named_volume() {
         has shop_app 'first changed' /app.db; has shop_app second /app.conf
         s stack rollback shop; has shop_db 'image1 one'
         refused allow-data-loss s service update --mount-add source=other,target=/var/lib/mysql shop_db
-        s stack rm shop; s stack deploy -q shop; has shop_db 'image1 one'
+        s service update -q --allow-data-loss --mount-add source=other,target=/var/lib/mysql shop_db; has shop_db image1
+        s service update -q --mount-rm /var/lib/mysql shop_db; has shop_db 'image1 one'
+        s stack rm shop; s stack deploy -q shop; has shop_db 'image1 one'; has shop_app 'first changed' /app.db
+        sed -i 's|:/app.db|&:rw|' compose.yaml; s stack deploy -q shop; has shop_app 'first changed' /app.db
         create young --constraint node.hostname!=host3 $db:1; add young one; soon lists 'young.1.* current'
         s service update -q -d --constraint-rm node.hostname!=host3 young
         s volume move young.1.var.lib.mysql host3; has young 'image1 one'; is_on young host3"#,

@@ -9,7 +9,7 @@
 //! | event | result |
 //! |---|---|
 //! | the task ends before the leader has added the mount | its left copy has the volume's name, and becomes the volume |
-//! | the service is removed and created again | it gets the mount from the start |
+//! | the service is removed and created again, or returns from other storage | it gets the mount from the start |
 //! | a user mounts other storage at the path | refused, unless the user allows the loss |
 //! | a mount below the path stays empty | [`anonymous_data`](crate::anonymous_data) refuses changes instead |
 //! | a task runs on a node of version 0.6.0 | the leader waits, because that node would not move the files |
@@ -93,10 +93,11 @@ fn can_name(state: &State, placed: &[&Task], owner: &str, path: &str) -> bool {
     })
 }
 
-/// Gives a specification from a client the slot mounts of its service, or those that an earlier service of its name had.
+/// Gives a specification from a client the slot mounts of its service. A database that is new at its path also gets the one
+/// that an earlier version or an earlier service of that name had.
 pub(crate) fn add_known_mounts(state: &State, service: Option<&Service>, spec: &mut ServiceSpec) {
     if let Some(service) = service {
-        return slot_mounts::keep(state, &service.spec, spec);
+        slot_mounts::keep(state, &service.spec, spec);
     }
     if spec.mode.is_job() || !is_in_force(state, SLOT_DATA) {
         return;
@@ -107,7 +108,9 @@ pub(crate) fn add_known_mounts(state: &State, service: Option<&Service>, spec: &
     for container in spec.task.containers.clone() {
         let owner = container.owner(&spec.name).to_owned();
         for path in names.iter().filter_map(|name| path_of(name, &owner)) {
-            if database_at(&container, &spec.name, &path).is_some() {
+            let has_database = |it: &ContainerSpec| database_at(it, &spec.name, &path).is_some();
+            let present = service.and_then(|service| service.spec.task.counterpart(&container));
+            if has_database(&container) && !present.is_some_and(has_database) {
                 slot_mounts::add(spec, &owner, &path);
             }
         }

@@ -278,6 +278,7 @@ fn the_volume_of_a_database_replaces_no_task_and_ties_all_later_ones() {
     let (mut world, task) = running(PGDATA, |_| {});
     let file = service(&world).spec.clone();
     assert_eq!([do_chores(&mut world), do_chores(&mut world)], [1, 0]);
+    assert!(service(&world).has_tasks_of(&file), "its deployment fails");
     world.update(1, |spec| *spec = file.clone());
     world.settle();
     assert_eq!(newest(&world).id, task.id);
@@ -332,4 +333,17 @@ fn other_storage_for_such_a_database_needs_the_users_consent() {
         };
         assert_eq!(assess(&world.state, request).is_ok(), expected, "{source}");
     }
+}
+
+#[test]
+fn a_database_that_returns_from_other_storage_gets_its_volume_again() {
+    let (mut world, _) = running(PGDATA, |_| {});
+    let mut file = service(&world).spec.clone();
+    do_chores(&mut world);
+    let named = service(&world).spec.task.containers[0].mounts.clone();
+    world.update(1, |spec| {
+        spec.task.containers[0].mounts[0].source = "data".to_owned()
+    });
+    crate::defaults::choose(&world.state, Some(service(&world)), &mut file);
+    assert_eq!(file.task.containers[0].mounts, named);
 }

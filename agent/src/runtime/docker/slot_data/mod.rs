@@ -168,7 +168,8 @@ impl DockerRuntime {
             return Ok(());
         };
         let copy = self.inheritance(task, path, &target).await?;
-        if let Some((copy, _)) = copy.filter(|(_, origin)| !origin.is_file)
+        if let Some((copy, _)) =
+            copy.filter(|(copy, origin)| !origin.is_file && !moves::is_named(&copy.data))
             && self.running_with(name).await?.is_empty()
         {
             let data = copy.data.clone();
