@@ -96,10 +96,13 @@ pub fn succession(state: &State, task: &Task) -> Option<Succession> {
     .then_some(Succession::AwaitsData)
 }
 
-/// The latest other task of a slot that has had slot data.
+/// The latest other task of a slot that has had slot data, or may still write some when it stops.
 fn last_writer<'a>(state: &'a State, task: &Task) -> Option<&'a Task> {
     let slot = state.tasks_in(&task.service, task.slot);
-    let writers = slot.filter(|other| other.id != task.id && other.has_slot_data());
+    let may_write =
+        |other: &Task| other.status.state == TaskState::Running && other.may_have_slot_data();
+    let others = slot.filter(|other| other.id != task.id);
+    let writers = others.filter(|other| other.has_slot_data() || may_write(other));
     writers.max_by_key(|other| recency(other))
 }
 

@@ -143,7 +143,8 @@ fn the_data_ties_no_task_and_is_outdated_once_another_node_has_newer_data() {
     let second = newest(&world);
     assert!(second.node.is_some() && second.node != first.node);
     report(&mut world, &first, TaskState::Shutdown, "/data", &["/data"]);
-    report(&mut world, &second, TaskState::Running, "/data", &["/data"]);
+    // Redis may write its first file only when it stops.
+    report(&mut world, &second, TaskState::Running, "/data", &[]);
     for other in 1..=3 {
         let is_first = other == number(&first);
         world.availability(
