@@ -65,10 +65,15 @@ fn changed_data_follows_its_slot_and_ties_no_task() {
         s node update --availability active $home; sleep 6
         s service update -q --update-order stop-first --constraint-add node.hostname==$home web; has web image2
         add web four; s service update -q --mount-add source=data,target=/data web; has web 'image2 four'
-        s volume rm --node $away web.1.data; soon lacks web.1.data
-        create pair --replicas 3 --replicas-max-per-node 1 $cache:1; s service scale pair=2; add pair.1 one; add pair.2 two
+        s volume rm --node $away web.1.data; soon lacks "web.1.data *$away""#,
+    );
+    on(
+        &cluster.hosts[0],
+        r#"create pair --replicas 3 --replicas-max-per-node 1 $cache:1; s service scale pair=2; add pair.1 one; add pair.2 two
         sleep 6; s service update -q --force pair; has pair.1 'image1 one'; has pair.2 'image1 two'
-        s service rm pair; soon lists pair.2.data; create pair $cache:1; has pair image1"#,
+        s service rm pair; soon lists pair.2.data; soon lists pair.1.data; create pair $cache:1; has pair image1
+        add pair new; s service update -q --force pair; has pair 'image1 new'; soon lists pair.1.data..earlier
+        s service update -q --mount-add source=pair.1.data..earlier,target=/data pair; has pair 'image1 one'"#,
     );
 }
 

@@ -15,7 +15,7 @@
 //! # Invariants
 //!
 //! - Slot data ties no task, keeps no host, and is in no backup.
-//! - It passes on only after its task has stopped, and only within one service.
+//! - It passes on only after its task has stopped. Only a file also passes to a later service of the same name.
 //! - A volume or a file that no task has changed comes from the new image or the new upload.
 //!
 //! # Failures

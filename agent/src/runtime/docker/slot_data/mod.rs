@@ -13,6 +13,7 @@
 //! |---|---|
 //! | the agent or the host dies at any step | the step is repeated |
 //! | the successor cannot start | its removal leaves the data again |
+//! | the copy still has data that no task has taken | that data is set aside in `TASK.PATH..earlier`, unless a successor has started fresh |
 //! | the data cannot be moved | no successor starts here, and the container stays |
 //! | someone removes the container without its volumes | the data is left all the same, unless the daemon is down then |
 //! | a task has mounted the left copy by its name | it is a named volume from then on, and the next copy gets another name |
@@ -26,7 +27,9 @@ use std::sync::Arc;
 use std::{fs, io};
 
 use ring::digest::{SHA256, digest};
-use swarmlet_core::model::{MountKind, Succession, Task, Timestamp, slot_volume_name};
+use swarmlet_core::model::{
+    LocalKind, Mount, MountKind, Succession, Task, Timestamp, slot_volume_name,
+};
 use swarmlet_proto::clock;
 
 use self::moves::Origin;
@@ -40,6 +43,9 @@ use crate::runtime::{RuntimeError, Scope};
 
 /// Marks a volume that was created as a left copy. Its value is the name of the stack.
 pub(super) const LEFT_BY: &str = "swarmlet.volume.left-by";
+
+/// Ends the name of a copy that has made way for the data of a later task.
+const EARLIER: &str = "..earlier";
 
 /// A left copy of the engine.
 struct SlotCopy {
@@ -126,30 +132,27 @@ impl DockerRuntime {
             }
         }
         self.provide_volumes(scope, task).await?;
-        let mounts = task
-            .spec
-            .containers
-            .iter()
-            .flat_map(|container| &container.mounts);
-        for mount in
-            mounts.filter(|mount| mount.kind == MountKind::Volume && !mount.source.is_empty())
-        {
-            let mount = expand_mount(mount, scope, task)?;
-            let is_whole = !mount.read_only && mount.options.volume.subpath.is_empty();
-            let path = mount.target.trim_end_matches('/');
-            self.use_named(task, &mount.source, Some(path).filter(|_| is_whole))
-                .await?;
+        for container in &task.spec.containers {
+            let mounts = container.mounts.iter();
+            for mount in mounts.filter(|it| it.kind == MountKind::Volume && !it.source.is_empty()) {
+                let local = container.local_path(&mount.target);
+                let is_file = local.is_some_and(|path| path.kind == LocalKind::Kept);
+                self.use_named(task, &expand_mount(mount, scope, task)?, is_file)
+                    .await?;
+            }
         }
         Ok(())
     }
 
-    /// Makes a left copy a named volume. An empty volume that is mounted at the `path` of slot data gets that data.
+    /// Makes a left copy a named volume. An empty volume that is mounted at the path of slot data gets that data.
+    /// `is_file` says that the mount is a relative file with `:rw`.
     async fn use_named(
         &self,
         task: &Task,
-        name: &str,
-        path: Option<&str>,
+        mount: &Mount,
+        is_file: bool,
     ) -> Result<(), RuntimeError> {
+        let (name, subpath) = (&mount.source, mount.options.volume.subpath.clone());
         let Some(volume) = self.inspect_named(name).await? else {
             return Ok(());
         };
@@ -164,16 +167,18 @@ impl DockerRuntime {
                 .await
                 .map_err(failed)?;
         }
-        let Some(path) = path.filter(|_| !has_files(&target)) else {
+        let fits = subpath.is_empty() != is_file && !subpath.contains('/');
+        if !fits || mount.read_only || has_files(&target) {
             return Ok(());
-        };
-        let copy = self.inheritance(task, path, &target).await?;
-        if let Some((copy, _)) =
-            copy.filter(|(copy, origin)| !origin.is_file && !moves::is_named(&copy.data))
+        }
+        let path = mount.target.trim_end_matches('/');
+        if let Some((copy, origin)) = self.inheritance(task, path, Path::new(path)).await?
+            && origin.is_file == is_file
+            && !moves::is_named(&copy.data)
             && self.running_with(name).await?.is_empty()
         {
-            let data = copy.data.clone();
-            blocking(move || moves::fill(&data, &target))
+            let (data, path) = (copy.data.clone(), PathBuf::from(path));
+            blocking(move || moves::fill(&data, &path, &target, &subpath))
                 .await
                 .map_err(failed)?;
             self.discard_copy(&copy).await;
@@ -281,7 +286,7 @@ impl DockerRuntime {
         path: &str,
         target: &Path,
     ) -> Result<Option<(SlotCopy, Origin)>, RuntimeError> {
-        let Ok(copy) = self.find_copy(&task.name(), path).await? else {
+        let Ok(copy) = self.find_copy(slot_volume_name(&task.name(), path)).await? else {
             return Ok(None);
         };
         let Some(origin) = copy.origin.clone() else {
@@ -299,19 +304,15 @@ impl DockerRuntime {
                 .writers(is_predecessor(task))
                 .iter()
                 .any(is_later);
-        let is_due = origin.service == task.service.as_str()
+        // Under Compose, a file outlasts `down`, and an anonymous volume does not.
+        let is_due = (origin.is_file || origin.service == task.service.as_str())
             && (origin.task == task.id.as_str() || !is_outdated)
             && moves::is_complete(&copy.data, &origin, target);
         Ok(is_due.then_some((copy, origin)))
     }
 
-    /// The left copy of a slot and a path, or else a free name for it.
-    async fn find_copy(
-        &self,
-        task_name: &str,
-        path: &str,
-    ) -> Result<Result<SlotCopy, String>, RuntimeError> {
-        let mut name = slot_volume_name(task_name, path);
+    /// The left copy with this name, or else a free name for it.
+    async fn find_copy(&self, mut name: String) -> Result<Result<SlotCopy, String>, RuntimeError> {
         loop {
             let Some(volume) = self.inspect_named(&name).await? else {
                 return Ok(Err(name));
@@ -332,7 +333,13 @@ impl DockerRuntime {
         writer: &Writer,
         path: &str,
     ) -> Result<Option<SlotCopy>, RuntimeError> {
-        let name = match self.find_copy(&writer.task_name, path).await? {
+        let found = self
+            .find_copy(slot_volume_name(&writer.task_name, path))
+            .await?;
+        if let Ok(copy) = &found {
+            self.set_aside(writer, copy).await?;
+        }
+        let name = match found {
             Ok(copy)
                 if copy
                     .origin
@@ -354,6 +361,44 @@ impl DockerRuntime {
             }
             Err(name) => name,
         };
+        self.create_copy(writer, name).await
+    }
+
+    /// Saves the data that no task has taken from a copy, before the data of `writer` passes through that copy.
+    async fn set_aside(&self, writer: &Writer, copy: &SlotCopy) -> Result<(), RuntimeError> {
+        let is_untaken = |origin: &Origin| {
+            origin.task != writer.task && (1..writer.active_at.0).contains(&origin.at_ms)
+        };
+        let is_successor = |other: &Writer| {
+            other.task_name == writer.task_name && other.task != writer.task && other.is_running
+        };
+        let Some(origin) = copy.origin.clone().filter(is_untaken) else {
+            return Ok(());
+        };
+        if !copy.data.is_dir()
+            || moves::is_named(&copy.data)
+            || !self.volume_searches.writers(is_successor).is_empty()
+        {
+            return Ok(());
+        }
+        let earlier = match self.find_copy(copy.name.clone() + EARLIER).await? {
+            Ok(earlier) => Some(earlier),
+            Err(name) => self.create_copy(writer, name).await?,
+        };
+        let Some(earlier) = earlier else {
+            return Ok(());
+        };
+        let data = copy.data.clone();
+        let moved = blocking(move || moves::set_aside(&data, &earlier.data, &origin)).await;
+        moved.map_err(|error| failure(&writer.task_name, &copy.name, &error))
+    }
+
+    /// `None` if the daemon cannot see the engine's files.
+    async fn create_copy(
+        &self,
+        writer: &Writer,
+        name: String,
+    ) -> Result<Option<SlotCopy>, RuntimeError> {
         // The managers may record the volume of a database while a restart removes it and creates it again.
         let key = [&writer.node, &writer.service, &name]
             .map(String::as_str)

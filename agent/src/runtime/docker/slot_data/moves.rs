@@ -114,6 +114,15 @@ pub(super) fn leave(source: &Path, data: &Path, new: &Origin) -> io::Result<()> 
     fs::create_dir_all(source)
 }
 
+/// Moves a left copy into another one, and leaves the first one empty and without an origin.
+pub(super) fn set_aside(data: &Path, earlier: &Path, origin: &Origin) -> io::Result<()> {
+    remove_tree(earlier)?;
+    write_origin(earlier, origin)?;
+    replace(data, earlier)?;
+    remove_if_present(&data.with_file_name(ORIGIN))?;
+    fs::create_dir(data)
+}
+
 /// Moves a left copy into the anonymous volume or the file of a container that has not started.
 pub(super) fn inherit(data: &Path, origin: &Origin, target: &Path) -> io::Result<()> {
     if origin.is_file {
@@ -126,12 +135,13 @@ pub(super) fn inherit(data: &Path, origin: &Origin, target: &Path) -> io::Result
     replace(data, target)
 }
 
-/// Moves a left copy into an empty named volume.
-pub(super) fn fill(data: &Path, target: &Path) -> io::Result<()> {
-    if has_files(target) {
-        return Ok(());
+/// Moves a left copy into an empty named volume. A file gets the name `subpath` there.
+pub(super) fn fill(data: &Path, path: &Path, volume: &Path, subpath: &str) -> io::Result<()> {
+    match subpath {
+        _ if has_files(volume) => Ok(()),
+        "" => replace(data, volume),
+        _ => copy_file(&stored_file(data, path), &volume.join(subpath)),
     }
-    replace(data, target)
 }
 
 /// Whether a left copy is complete. A crash may have interrupted a move into it or out of it.
@@ -269,6 +279,17 @@ mod tests {
     }
 
     #[test]
+    fn data_that_was_set_aside_survives_a_handover() {
+        let root = tempfile::tempdir().unwrap();
+        let [copy, earlier, own] =
+            ["copy", "earlier", "own"].map(|name| volume(root.path(), name, name));
+        set_aside(&copy, &earlier, &origin_at(1, false)).unwrap();
+        leave(&own, &copy, &origin_at(2, false)).unwrap();
+        assert_eq!([rows(&copy), rows(&earlier)], ["own", "copy"]);
+        assert_eq!(left_copy(&earlier, String::new()).unwrap().at, Timestamp(1));
+    }
+
+    #[test]
     fn a_named_volume_is_no_left_copy_and_keeps_its_files() {
         let root = tempfile::tempdir().unwrap();
         let (copy, source) = (
@@ -283,7 +304,7 @@ mod tests {
         claim(&copy).unwrap();
         assert_eq!((origin(&copy), rows(&copy).as_str()), (None, "1"));
         let used = volume(root.path(), "used", "2");
-        fill(&copy, &used).unwrap();
+        fill(&copy, Path::new("/data"), &used, "").unwrap();
         assert_eq!(rows(&used), "2");
     }
 }
