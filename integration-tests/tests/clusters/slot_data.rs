@@ -61,7 +61,9 @@ fn changed_data_follows_its_slot_and_ties_no_task() {
         s service rollback -q web; has web 'image2 one'; soon lacks web.1
         s service scale web=0; soon lists "web.1.data *$home *left by a task"; s service scale web=1; has web 'image2 one'
         s service update -q --force --update-order start-first web; has web image2; soon lists web.1.data
-        add web two; s node update --availability drain $home; has web image2; add web three; away=$(node web)
+        add web two; sleep 6; old=$(s service ps -q -f desired-state=running web)
+        s node update --availability drain $home 2>&1 | grep 'mount volume web.1.data'; has web image2
+        sleep 6; refused 'in volume web.1.data' s cp $old:/data saved; add web three; away=$(node web)
         s node update --availability active $home; sleep 6
         s service update -q --update-order stop-first --constraint-add node.hostname==$home web; has web image2
         add web four; s service update -q --mount-add source=data,target=/data web; has web 'image2 four'

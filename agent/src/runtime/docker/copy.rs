@@ -100,6 +100,7 @@ impl ContainerFiles for EngineFiles {
 
     fn download(&self, path: String) -> BoxFuture<'_, Result<Download, RuntimeError>> {
         async move {
+            self.runtime.refuse_moved(&self.container, &path)?;
             let client = self.runtime.client(CALL_DEADLINE)?;
             let options = DownloadFromContainerOptions { path };
             let mut parts = client

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::{Loss, LossKind, Refusal, RefusalKind};
 use crate::host_paths;
-use crate::model::{HostPath, Node, Task, Volume, printable};
+use crate::model::{HostPath, Node, Task, Volume, printable, slot_volume_name};
 use crate::state::State;
 use crate::{inner_volumes, volumes};
 
@@ -174,25 +174,28 @@ fn left_behind(volume: &Volume, node: &Node, action: NodeAction) -> Loss {
 /// The data outside named volumes that a task leaves behind when it moves to another node.
 #[must_use]
 pub fn unnamed_data(task: &Task, node: &Node) -> Vec<Loss> {
-    let name = task.name();
-    let lost = unnamed_paths(task, node).into_iter().map(|path| {
-        let path = printable(path);
-        format!(
-            "task {name} keeps {path} outside a named volume, so a task on another node starts without that data: mount a \
-             named volume there; to save the data while the container exists, run `swarmlet cp {}:{path} DIRECTORY`",
-            task.id
+    let host = &node.description.hostname;
+    // The task of a global service has no successor on another node.
+    let moves = task.is_member() && task.is_live() && task.home.is_none();
+    let left = task.slot_data().filter(|_| moves).map(|(container, path)| {
+        let volume = slot_volume_name(&task.name_of(container.owner(&task.service_name)), path);
+        (
+            path,
+            format!("it stays on {host} for a week; to keep it, mount volume {volume} there"),
         )
     });
-    lost.map(|text| LossKind::Data.unnamed(text)).collect()
-}
-
-/// The task of a global service has no successor on another node.
-fn unnamed_paths<'a>(task: &'a Task, node: &Node) -> Vec<&'a str> {
-    let moves = task.is_member() && task.is_live() && task.home.is_none();
-    let changed = task.slot_data().filter(|_| moves).map(|(_, path)| path);
-    changed
-        .chain(inner_volumes::paths_apart(task, node))
-        .collect()
+    let apart = inner_volumes::paths_apart(task, node).into_iter().map(|path| {
+        let command = format!("swarmlet cp {}:{} DIRECTORY", task.id, printable(path));
+        (path, format!("mount a named volume there; to save the data while the container exists, run `{command}`"))
+    });
+    let lost = left.chain(apart).map(|(path, advice)| {
+        LossKind::Data.unnamed(format!(
+            "task {} keeps {} outside a named volume, so a task on another node starts without that data: {advice}",
+            task.name(),
+            printable(path)
+        ))
+    });
+    lost.collect()
 }
 
 fn drain_question(state: &State, node: &Node) -> Option<Loss> {
@@ -201,7 +204,7 @@ fn drain_question(state: &State, node: &Node) -> Option<Loss> {
             return true;
         }
         if task.volumes().is_empty() {
-            return !unnamed_paths(task, node).is_empty();
+            return !unnamed_data(task, node).is_empty();
         }
         !state
             .service(&task.service)

@@ -28,7 +28,7 @@ use std::{fs, io};
 
 use ring::digest::{SHA256, digest};
 use swarmlet_core::model::{
-    LocalKind, Mount, MountKind, Succession, Task, Timestamp, slot_volume_name,
+    LocalKind, Mount, MountKind, Succession, Task, Timestamp, path_below, slot_volume_name,
 };
 use swarmlet_proto::clock;
 
@@ -37,7 +37,7 @@ use super::DockerRuntime;
 use super::inner_volumes::{blocking, is_one_off};
 use super::volumes::off_thread;
 use super::writable::{Writable, WritableKind, Writer};
-use crate::runtime::inner_directories::has_files;
+use crate::runtime::inner_directories::{has_files, is_settled};
 use crate::runtime::placeholder::expand_mount;
 use crate::runtime::{RuntimeError, Scope};
 
@@ -248,6 +248,28 @@ impl DockerRuntime {
                     let reserved = blocking(move || moves::reserve(&copy.data, &waiting)).await;
                     reserved.map_err(|error| failure(&writer.task_name, path, &error))?;
                 }
+            }
+        }
+        Ok(())
+    }
+
+    /// Refuses a path of an ended container whose data has moved on. The engine would copy an empty directory.
+    pub(super) fn refuse_moved(&self, container: &str, path: &str) -> Result<(), RuntimeError> {
+        for writer in self.volume_searches.writers(|it| it.container == container) {
+            let is_moved = |place: &&Writable| {
+                path_below(&place.path, path).is_some()
+                    && match place.kind {
+                        WritableKind::File => moves::is_file_moved(&place.source),
+                        _ => is_settled(&place.source),
+                    }
+            };
+            if let Some(place) = writer.slot_places().find(is_moved) {
+                return Err(RuntimeError::Refused(format!(
+                    "the task has ended, and its data at {} is now in the next task, or in volume {}: see `swarmlet \
+                     volume ls --copies`",
+                    place.path,
+                    slot_volume_name(&writer.task_name, &place.path)
+                )));
             }
         }
         Ok(())

@@ -92,6 +92,11 @@ pub(super) fn is_moved(source: &Path) -> bool {
     is_settled(source) || !source.is_dir()
 }
 
+/// Whether a container's copy of a relative file has been moved.
+pub(super) fn is_file_moved(source: &Path) -> bool {
+    fs::read(upload_path(source)).is_ok_and(|upload| upload == FILE_MOVED)
+}
+
 /// Moves a container's volume or file into the left copy `data`, unless that has newer data.
 pub(super) fn leave(source: &Path, data: &Path, new: &Origin) -> io::Result<()> {
     if origin(data).is_none_or(|present| present.at_ms <= new.at_ms) {
