@@ -23,6 +23,7 @@ const DATA_NAMES: [&str; 5] = ["data", "pgdata", "main", "docker", "db"];
 pub(crate) struct DatabaseServer<'a> {
     /// As messages name it.
     pub(crate) database: &'static str,
+    pub(crate) container: &'a ContainerSpec,
     pub(crate) mount: &'a Mount,
     /// The data directory, from the top of the mount. It may have placeholders.
     pub(crate) directory: &'a str,
@@ -91,6 +92,7 @@ impl ServiceSpec {
                 if counts && mount.is_written() {
                     servers.push(DatabaseServer {
                         database,
+                        container,
                         mount,
                         directory,
                         is_certain: kind == ProgramKind::Server,

@@ -69,6 +69,20 @@ impl<'a> Claim<'a> {
         is_shared && (self.server.is_certain || !others.iter().any(is_owner))
     }
 
+    /// Whether it is a sidecar, and another container of its task starts a server on the directory. Only their commands
+    /// count, because a sidecar often has the health check of its database.
+    pub(super) fn is_shared_by_containers(&self, state: &State) -> bool {
+        let own = &self.server;
+        own.container.sidecar.is_some()
+            && own.container.starts_database()
+            && Self::all(state, self.spec).iter().any(|other| {
+                other.server.container != own.container
+                    && other.server.container.starts_database()
+                    && own.rivals(&other.server)
+                    && overlap(&self.directories, &other.directories) != Overlap::Never
+            })
+    }
+
     /// Whether two services would run servers on one directory.
     pub(super) fn rivals(&self, state: &State, other: &Claim<'_>) -> bool {
         self.spec.name != other.spec.name

@@ -2,7 +2,7 @@
 //!
 //! | way to a second server | what prevents it |
 //! |---|---|
-//! | replicas, autoscaling, a mode, a release, another service | the request is refused (`refusal.rs`) |
+//! | replicas, autoscaling, a mode, a release, another service, a sidecar | the request is refused (`refusal.rs`) |
 //! | a rollback or a restore | the specification gets one replica, or none next to another service (`limit.rs`) |
 //! | a task that still stops, or has the directory of an earlier version | the new task gets no node (`turns.rs`) |
 //! | the update of a slot | it stops first (`model/update_order.rs`) |
@@ -59,6 +59,12 @@ pub(crate) fn problems(state: &State) -> Vec<Problem<'_>> {
             (
                 format!("service {name} runs several servers of {database} on {data}"),
                 step,
+            )
+        } else if claim.is_shared_by_containers(state) {
+            let sidecar = claim.server.container.owner(name);
+            (
+                format!("service {name} and its sidecar {sidecar} both run {database} on {data}"),
+                "deploy the stack without that sidecar".to_owned(),
             )
         } else if let Some(other) = claims.iter().find(is_later) {
             let text = format!(

@@ -2,6 +2,7 @@
 
 use super::directory::{Claim, Overlap, most_tasks, overlap};
 use super::services;
+use crate::data::storage::expand;
 use crate::defaults;
 use crate::model::{
     MountKind, NAMESPACE_LABEL, Service, ServiceId, ServiceSpec, UpdateStatus, printable,
@@ -40,6 +41,7 @@ pub(crate) fn refusal(
     let reason = asked.iter().find_map(|claim| {
         of_replicas(state, claim, &others)
             .or_else(|| of_rival(state, claim, &others))
+            .or_else(|| of_sidecar(state, claim))
             .or_else(|| of_release(state, claim, &others))
     })?;
     Some(format!(
@@ -56,7 +58,9 @@ pub(crate) fn emptied(state: &State, spec: &ServiceSpec) -> Option<String> {
                 && old.is_shared_by_tasks(state, &[])
                 && overlap(&old.directories, &claim.directories) == Overlap::Never
         })?;
-        claim.server.mount.is_per_slot().then(|| {
+        let mount = claim.server.mount;
+        let has_data = expand(spec, &mount.source, 1).is_some_and(|it| state.volume(&it).is_some());
+        (mount.is_per_slot() && !has_data).then(|| {
             format!(
                 "service {} gives each slot its own database, and copies nothing: the present data stays in {}. A slot \
                  starts empty unless you have restored a backup to its volume\n",
@@ -122,6 +126,19 @@ fn of_rival(state: &State, claim: &Claim<'_>, others: &[Claim<'_>]) -> Option<St
         claim.server.database,
         printable(&claim.server.mount.describe()),
     ))
+}
+
+fn of_sidecar(state: &State, claim: &Claim<'_>) -> Option<String> {
+    let is_shared = |claim: &Claim<'_>| claim.tasks() > 0 && claim.is_shared_by_containers(state);
+    (is_shared(claim) && !present(state, claim).iter().any(is_shared)).then(|| {
+        format!(
+            "sidecar {} would run a second server of {} on {}, which destroys the database: give it its own volume, or \
+             another command",
+            claim.server.container.owner(&claim.spec.name),
+            claim.server.database,
+            printable(&claim.server.mount.describe())
+        )
+    })
 }
 
 fn of_release(state: &State, claim: &Claim<'_>, others: &[Claim<'_>]) -> Option<String> {

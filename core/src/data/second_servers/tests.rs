@@ -339,3 +339,33 @@ fn a_run_does_not_start_the_server_by_its_name() {
         assert_eq!(job.is_err(), is_refused, "{args}");
     }
 }
+
+#[test]
+fn a_sidecar_may_run_any_program_but_a_second_server() {
+    for (how, is_refused) in [
+        ("", true),
+        ("arg=postgres arg=-p arg=5433", true),
+        ("volume=other", false),
+        ("ro", false),
+        ("arg=pgbackrest", false),
+        ("arg=/backup.sh", false),
+        ("arg=sleep arg=1d", false),
+    ] {
+        let mut db = database("db", "");
+        let mut sidecar = database("side", how).task.containers[0].clone();
+        sidecar.sidecar = Some(crate::model::Sidecar {
+            name: "side".to_owned(),
+            ..Default::default()
+        });
+        db.task.containers.push(sidecar);
+        let refused = refusal(&World::new(1), &[&db]);
+        assert_eq!(refused.is_some(), is_refused, "{how}: {refused:?}");
+        let world = running(&[db.clone()]);
+        assert_eq!(refusal(&world, &[&db]), None, "{how}");
+        assert_eq!(
+            super::problems(&world.state).len(),
+            usize::from(is_refused),
+            "{how}"
+        );
+    }
+}
