@@ -7,6 +7,7 @@ use crate::model::{
     ContainerStatus, Mount, MountKind, OneOffCommand, ServiceSpec, TaskState, VolumeFiles,
 };
 use crate::testing::{World, node, node_id, observed, service_id, spec, volume};
+use crate::verdict::{Aim, Goal, PATIENCE, Verdict, judge};
 
 const RELEASE: &str = "to start on another node without these files, run `swarmlet service update --force --allow-data-loss db`";
 
@@ -291,4 +292,29 @@ fn a_volume_leaves_the_host_path_of_its_service_only_to_be_rescued() {
     assert_eq!(check(&world).unwrap_err(), "db: host path on another node");
     world.availability(1, Availability::Drain);
     assert_eq!(check(&world), Ok(()));
+}
+
+#[test]
+fn scaling_to_zero_ends_when_the_writer_has_stopped() {
+    let mut world = written(db("/srv/pg", 1));
+    world.update(1, |spec| spec.mode = spec.mode.scaled(0).unwrap());
+    world.settle();
+    let goal = Goal {
+        aim: Aim::Tasks,
+        since: world.now,
+        earlier_update: None,
+        patience: PATIENCE,
+    };
+    let verdict = |world: &World| judge(&world.state, &service_id(1), &goal, world.now).verdict;
+    assert_eq!(verdict(&world), Verdict::Open);
+    play(&mut world);
+    assert_eq!(verdict(&world), Verdict::Converged);
+}
+
+#[test]
+fn the_flag_also_releases_when_the_update_is_repeated_with_it() {
+    let mut world = written(db("/srv/pg", 1));
+    world.update(1, exclude);
+    assert_eq!(allow(&mut world, exclude), 1);
+    assert_eq!(seen(&mut world), "n2");
 }

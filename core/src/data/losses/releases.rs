@@ -17,14 +17,16 @@ pub fn release_host_paths(state: &State, service: &Service, spec: &ServiceSpec) 
     given_up(state, service, spec).map(command).collect()
 }
 
-/// The records that such an update releases. The flag has other uses, so the update must be forced or change the placement.
+/// The records that such an update releases. The flag has other uses, so the update must be forced, change the placement,
+/// or change nothing else.
 pub(super) fn given_up<'a>(
     state: &'a State,
     service: &'a Service,
     spec: &'a ServiceSpec,
 ) -> impl Iterator<Item = &'a HostPath> {
     let (old, new) = (&service.spec.task, &spec.task);
-    let is_asked = old.force_update != new.force_update
+    let is_asked = service.spec == *spec
+        || old.force_update != new.force_update
         || old.placement.in_effect() != new.placement.in_effect();
     service.host_paths.iter().filter(move |record| {
         let is_stranded = |task: &Task| {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::{Aim, MAX_FAILURES};
 use crate::model::{
-    Failure, FailureAction, NodeState, RestartCondition, Service, ServiceMode, Task, TaskId,
+    Failure, FailureAction, Node, NodeState, RestartCondition, Service, ServiceMode, Task, TaskId,
     TaskState, TaskStatus, Timestamp, UpdateState,
 };
 use crate::one_off::steps::{self, Pending};
@@ -100,7 +100,7 @@ pub(super) struct Tally<'a> {
     /// The latest error of each slot.
     errors: BTreeMap<u32, &'a Task>,
     pub(super) total: usize,
-    /// Tasks in excess of `total` that have not been told to stop yet.
+    /// Tasks in excess of `total` that have not been told to stop yet. At 0 replicas, also those that can still write data.
     surplus: usize,
     /// Whether tasks are still being replaced.
     updating: bool,
@@ -132,6 +132,17 @@ impl<'a> Tally<'a> {
             completed: newest.iter().filter(is_complete).count(),
             at_once: at_once(mode, total),
         });
+        // Users scale to 0 in order to copy or replace the files.
+        let can_write = |task: &&Task| {
+            let node = task.node.as_ref().and_then(|id| state.node(id));
+            task.status.state == TaskState::Running
+                && node.is_some_and(Node::is_ready)
+                && task.spec.written_data().next().is_some()
+        };
+        let writers = match mode.replicas() {
+            Some(0) => state.tasks_of(&service.id).filter(can_write).count(),
+            _ => 0,
+        };
         let failed = counted.iter().copied();
         Self {
             state,
@@ -141,7 +152,7 @@ impl<'a> Tally<'a> {
             counted,
             newest,
             total,
-            surplus,
+            surplus: surplus + writers,
             updating: service.rebalance.is_some() || (aim != Aim::Tasks && service.is_updating()),
             job,
         }
