@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 
 use swarmlet_core::model::{ContainerSpec, LocalKind, LocalPath, Mount, Task, path_below};
 
-use super::slot_data::moves::note_upload;
+use super::slot_moves::note_upload;
 use super::volumes::{fresh_identity, off_thread};
 use super::{DockerRuntime, files};
 use crate::runtime::filling::{self, Access, Tree, User};

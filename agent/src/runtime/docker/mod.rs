@@ -50,6 +50,7 @@ mod rotation;
 mod selftest_image;
 mod shutdown;
 mod slot_data;
+mod slot_moves;
 mod start_period;
 mod steps;
 mod storage;

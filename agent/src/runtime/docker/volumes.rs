@@ -27,7 +27,7 @@ use ring::rand::{SecureRandom, SystemRandom};
 use rustix::fs::{AtFlags, CWD, StatxFlags};
 use swarmlet_core::model::{MountKind, ReportedVolume, Task, VolumeDriver};
 
-use super::{Answer, CALL_DEADLINE, DockerRuntime, label, slot_data};
+use super::{Answer, CALL_DEADLINE, DockerRuntime, label, slot_data, slot_moves};
 use crate::runtime::placeholder::expand_mount;
 use crate::runtime::volume::{HostVolume, HostVolumes, check_own_files, read_stamp};
 use crate::runtime::{RuntimeError, Scope};
@@ -313,7 +313,7 @@ fn describe(volume: Volume) -> HostVolume {
             left: data
                 .as_deref()
                 .zip(stack)
-                .and_then(|(data, stack)| slot_data::moves::left_copy(data, stack)),
+                .and_then(|(data, stack)| slot_moves::left_copy(data, stack)),
         },
         // `_data` itself is missing for a moment while a restore replaces it.
         directory: data.filter(|data| data.parent().is_some_and(Path::is_dir)),

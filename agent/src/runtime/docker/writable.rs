@@ -11,7 +11,7 @@ use swarmlet_core::model::{
 };
 
 use super::covering::coverings;
-use super::slot_data::moves;
+use super::slot_moves;
 use super::volumes::is_anonymous;
 use super::{files, label};
 
@@ -135,9 +135,9 @@ impl Writer {
             WritableKind::File => {
                 let found = place.source.metadata();
                 let is_touched = found.is_ok_and(|file| self.is_modified(&file));
-                moves::has_changed_file(&place.source, is_touched)
+                slot_moves::has_changed_file(&place.source, is_touched)
             }
-            WritableKind::Volume if moves::is_inherited(&place.source) => true,
+            WritableKind::Volume if slot_moves::is_inherited(&place.source) => true,
             // Mount points are new, and so are the times of the directories above them.
             WritableKind::Volume => search(place, |path, found| {
                 self.is_new(found)

@@ -9,7 +9,7 @@
 //!                                        └▶ the leader has it deleted after a week
 //! ```
 //!
-//! The node moves the files: see `agent/src/runtime/docker/slot_data`. The data of a known database gets a named volume
+//! The node moves the files: see `agent/src/runtime/docker/slot_data.rs`. The data of a known database gets a named volume
 //! instead: see `databases.rs`.
 //!
 //! # Invariants

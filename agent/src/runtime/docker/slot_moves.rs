@@ -52,7 +52,7 @@ fn write_origin(data: &Path, origin: &Origin) -> io::Result<()> {
 }
 
 /// The report about a volume that was created as a left copy.
-pub(in super::super) fn left_copy(data: &Path, stack: String) -> Option<LeftCopy> {
+pub(super) fn left_copy(data: &Path, stack: String) -> Option<LeftCopy> {
     let created = || {
         let at = data.parent()?.metadata().ok()?.modified().ok()?;
         Some(Timestamp(0).after(at.duration_since(UNIX_EPOCH).ok()?))
@@ -83,7 +83,7 @@ pub(super) fn claim(data: &Path) -> io::Result<()> {
     sync_parent(data)
 }
 
-pub(in super::super) fn is_inherited(source: &Path) -> bool {
+pub(super) fn is_inherited(source: &Path) -> bool {
     source.with_file_name(INHERITED).exists()
 }
 
@@ -155,12 +155,12 @@ pub(super) fn is_complete(data: &Path, origin: &Origin, target: &Path) -> bool {
 }
 
 /// Records that the copy of a relative file has the uploaded content.
-pub(in super::super) fn note_upload(copy: &Path) -> io::Result<()> {
+pub(super) fn note_upload(copy: &Path) -> io::Result<()> {
     fs::write(upload_path(copy), digest(&SHA256, &fs::read(copy)?))
 }
 
 /// Whether the copy of a relative file differs from the upload. Version 0.6.0 has recorded no digest.
-pub(in super::super) fn has_changed_file(copy: &Path, is_touched: bool) -> bool {
+pub(super) fn has_changed_file(copy: &Path, is_touched: bool) -> bool {
     /// No config is larger.
     const MAX_UPLOAD_BYTES: u64 = 4 << 20;
     let Ok(upload) = fs::read(upload_path(copy)) else {

@@ -19,8 +19,6 @@
 //! | a task has mounted the left copy by its name | it is a named volume from then on, and the next copy gets another name |
 //! | the daemon cannot see the engine's files | nothing passes on |
 
-pub(super) mod moves;
-
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -32,9 +30,9 @@ use swarmlet_core::model::{
 };
 use swarmlet_proto::clock;
 
-use self::moves::Origin;
 use super::DockerRuntime;
 use super::inner_volumes::{blocking, is_one_off};
+use super::slot_moves::{self, Origin};
 use super::volumes::off_thread;
 use super::writable::{Writable, WritableKind, Writer};
 use crate::runtime::inner_directories::{has_files, is_settled};
@@ -90,7 +88,9 @@ impl DockerRuntime {
         let _alone = self.slot_moves.lock().await;
         for place in writer.slot_places() {
             let is_file = place.kind == WritableKind::File;
-            if (!is_file && moves::is_moved(&place.source)) || !has_changed(writer, place).await? {
+            if (!is_file && slot_moves::is_moved(&place.source))
+                || !has_changed(writer, place).await?
+            {
                 continue;
             }
             self.volume_searches
@@ -102,7 +102,7 @@ impl DockerRuntime {
                 place.source.clone(),
                 origin(writer, writer.active_at, is_file),
             );
-            let moved = blocking(move || moves::leave(&source, &copy.data, &origin)).await;
+            let moved = blocking(move || slot_moves::leave(&source, &copy.data, &origin)).await;
             moved.map_err(|error| failure(&writer.task_name, &place.path, &error))?;
         }
         Ok(())
@@ -161,9 +161,9 @@ impl DockerRuntime {
         };
         let _alone = self.slot_moves.lock().await;
         let failed = |error| failure(&task.name(), name, &error);
-        if volume.reported.left.is_some() || moves::origin(&target).is_some() {
+        if volume.reported.left.is_some() || slot_moves::origin(&target).is_some() {
             let data = target.clone();
-            blocking(move || moves::claim(&data))
+            blocking(move || slot_moves::claim(&data))
                 .await
                 .map_err(failed)?;
         }
@@ -174,11 +174,11 @@ impl DockerRuntime {
         let path = mount.target.trim_end_matches('/');
         if let Some((copy, origin)) = self.inheritance(task, path, Path::new(path)).await?
             && origin.is_file == is_file
-            && !moves::is_named(&copy.data)
+            && !slot_moves::is_named(&copy.data)
             && self.running_with(name).await?.is_empty()
         {
             let (data, path) = (copy.data.clone(), PathBuf::from(path));
-            blocking(move || moves::fill(&data, &path, &target, &subpath))
+            blocking(move || slot_moves::fill(&data, &path, &target, &subpath))
                 .await
                 .map_err(failed)?;
             self.discard_copy(&copy).await;
@@ -206,7 +206,7 @@ impl DockerRuntime {
                 continue;
             };
             let (data, target) = (copy.data.clone(), place.source.clone());
-            let moved = blocking(move || moves::inherit(&data, &origin, &target)).await;
+            let moved = blocking(move || slot_moves::inherit(&data, &origin, &target)).await;
             moved.map_err(|error| failure(&writer.task_name, &place.path, &error))?;
             self.discard_copy(&copy).await;
         }
@@ -245,7 +245,8 @@ impl DockerRuntime {
                         continue;
                     };
                     let waiting = origin(&writer, Timestamp(0), false);
-                    let reserved = blocking(move || moves::reserve(&copy.data, &waiting)).await;
+                    let reserved =
+                        blocking(move || slot_moves::reserve(&copy.data, &waiting)).await;
                     reserved.map_err(|error| failure(&writer.task_name, path, &error))?;
                 }
             }
@@ -259,7 +260,7 @@ impl DockerRuntime {
             let is_moved = |place: &&Writable| {
                 path_below(&place.path, path).is_some()
                     && match place.kind {
-                        WritableKind::File => moves::is_file_moved(&place.source),
+                        WritableKind::File => slot_moves::is_file_moved(&place.source),
                         _ => is_settled(&place.source),
                     }
             };
@@ -329,7 +330,7 @@ impl DockerRuntime {
         // Under Compose, a file outlasts `down`, and an anonymous volume does not.
         let is_due = (origin.is_file || origin.service == task.service.as_str())
             && (origin.task == task.id.as_str() || !is_outdated)
-            && moves::is_complete(&copy.data, &origin, target);
+            && slot_moves::is_complete(&copy.data, &origin, target);
         Ok(is_due.then_some((copy, origin)))
     }
 
@@ -340,7 +341,7 @@ impl DockerRuntime {
                 return Ok(Err(name));
             };
             if let Some(data) = volume.directory {
-                let origin = moves::origin(&data);
+                let origin = slot_moves::origin(&data);
                 if origin.is_some() || volume.reported.left.is_some() {
                     return Ok(Ok(SlotCopy { name, data, origin }));
                 }
@@ -371,9 +372,9 @@ impl DockerRuntime {
                 return Ok(Some(copy));
             }
             // The data of a database stays, although its service was removed and created again.
-            Ok(copy) if moves::is_named(&copy.data) => {
+            Ok(copy) if slot_moves::is_named(&copy.data) => {
                 let data = copy.data.clone();
-                let claimed = blocking(move || moves::claim(&data)).await;
+                let claimed = blocking(move || slot_moves::claim(&data)).await;
                 claimed.map_err(|error| failure(&writer.task_name, path, &error))?;
                 return Box::pin(self.provide_copy(writer, path)).await;
             }
@@ -398,7 +399,7 @@ impl DockerRuntime {
             return Ok(());
         };
         if !copy.data.is_dir()
-            || moves::is_named(&copy.data)
+            || slot_moves::is_named(&copy.data)
             || !self.volume_searches.writers(is_successor).is_empty()
         {
             return Ok(());
@@ -411,7 +412,7 @@ impl DockerRuntime {
             return Ok(());
         };
         let data = copy.data.clone();
-        let moved = blocking(move || moves::set_aside(&data, &earlier.data, &origin)).await;
+        let moved = blocking(move || slot_moves::set_aside(&data, &earlier.data, &origin)).await;
         moved.map_err(|error| failure(&writer.task_name, &copy.name, &error))
     }
 
