@@ -146,6 +146,7 @@ fn same_tasks(old: &Service, new: &Service) -> bool {
         true => old.spec.task.with_sources_of(&new.spec.task),
         false => Cow::Borrowed(&*old.spec.task),
     };
+    let task = task.with_slot_mounts_of(&new.spec.name, &new.spec.task);
     new.spec.makes(&task, &old.spec.ports)
 }
 
@@ -196,11 +197,13 @@ fn task(old: &Task, new: &Task) -> Result<(), Violation> {
         let task = task.clone();
         (
             (task.service, task.service_name, task.slot),
-            (task.spec, task.ports, task.spec_version),
+            (task.ports, task.spec_version),
             task.created_at,
         )
     };
-    if origin(old) != origin(new) {
+    // The volume of a database is added to its running task.
+    let spec = old.spec.with_slot_mounts_of(&new.service_name, &new.spec);
+    if origin(old) != origin(new) || *spec != *new.spec {
         return broken("an immutable field changed");
     }
     Ok(())

@@ -1,5 +1,7 @@
 //! Names the data that a task writes outside named volumes and host paths. [`slot_data`](crate::slot_data) has the design.
 
+use std::borrow::Cow;
+
 use super::{
     ContainerSpec, LocalKind, Mount, MountKind, MountOptions, Task, TaskSpec, Timestamp, path_below,
 };
@@ -105,6 +107,19 @@ fn slot_source(owner: &str, path: &str) -> String {
 }
 
 impl TaskSpec {
+    /// The same, with the slot mounts of `other`, except where it stores that path elsewhere.
+    pub(crate) fn with_slot_mounts_of(&self, service_name: &str, other: &Self) -> Cow<'_, Self> {
+        let mut spec = Cow::Borrowed(self);
+        for container in &other.containers {
+            let owner = container.owner(service_name);
+            for mount in container.slot_mounts(service_name) {
+                let named = spec.with_slot_mount(service_name, owner, &mount.target);
+                spec = named.map_or(spec, Cow::Owned);
+            }
+        }
+        spec
+    }
+
     /// The same, with a named volume for each slot at a path of the container `owner`. `None` if that changes nothing.
     pub(crate) fn with_slot_mount(
         &self,

@@ -1,17 +1,16 @@
 //! Keeps the volumes that the cluster has given to a database. No file or command of a user contains their mounts.
 
+use std::borrow::Cow;
+
 use crate::model::ServiceSpec;
 use crate::state::State;
 
 /// Adds the slot mounts of the present specification, except where `spec` stores that path elsewhere.
 pub(crate) fn keep(state: &State, present: &ServiceSpec, spec: &mut ServiceSpec) {
-    if !super::is_in_force(state, super::SLOT_DATA) {
-        return;
-    }
-    for container in &present.task.containers {
-        for mount in container.slot_mounts(&present.name) {
-            add(spec, container.owner(&present.name), &mount.target);
-        }
+    if super::is_in_force(state, super::SLOT_DATA)
+        && let Cow::Owned(task) = spec.task.with_slot_mounts_of(&present.name, &present.task)
+    {
+        spec.task = task.into();
     }
 }
 

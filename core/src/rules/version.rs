@@ -205,16 +205,11 @@ impl Service {
     /// Whether it has the tasks of a specification. Neither `service update --force` nor a volume that the cluster has
     /// given to a database counts as a change.
     pub(crate) fn has_tasks_of(&self, spec: &ServiceSpec) -> bool {
-        let mut task = spec.task.clone();
-        let name = &self.spec.name;
-        for container in &self.spec.task.containers {
-            for mount in container.slot_mounts(name) {
-                let named = task.with_slot_mount(name, container.owner(name), &mount.target);
-                task = named.map_or(task, Into::into);
-            }
-        }
+        let mut task = spec
+            .task
+            .with_slot_mounts_of(&self.spec.name, &self.spec.task);
         if task.force_update != self.spec.task.force_update {
-            task.force_update = self.spec.task.force_update;
+            task.to_mut().force_update = self.spec.task.force_update;
         }
         self.spec.makes(&task, &spec.ports)
     }
