@@ -63,7 +63,7 @@ fn changed_data_follows_its_slot_and_ties_no_task() {
         s service update -q --force --update-order start-first web; has web image2; soon lists web.1.data
         add web two; sleep 6; old=$(s service ps -q -f desired-state=running web)
         s node update --availability drain $home 2>&1 | grep 'mount volume web.1.data'; has web image2
-        sleep 6; refused 'in volume web.1.data' s cp $old:/data saved; add web three; away=$(node web)
+        sleep 6; refused 'in volume web.1.data' s cp $old:/data/rows saved; add web three; away=$(node web)
         s node update --availability active $home; sleep 6
         s service update -q --update-order stop-first --constraint-add node.hostname==$home web; has web image2
         add web four; s service update -q --mount-add source=data,target=/data web; has web 'image2 four'
@@ -154,5 +154,18 @@ fn the_data_of_the_last_releases_tasks_passes_on() {
         r#"docker kill $(docker ps -q -f name=shop_db); has shop_db 'image1 one'
         echo second >app.conf; write 2; s stack deploy shop; has shop_db 'image1 one'; has shop_app 'image1 one'
         has shop_app 'first changed' /app.db; has shop_app second /app.conf"#,
+    );
+}
+
+#[test]
+fn the_advice_of_a_drain_brings_the_data_to_another_node() {
+    let cluster = with_images(Cluster::start(1).unwrap());
+    on(
+        &cluster.hosts[0],
+        r#"create web --constraint node.role==worker $cache:1; add web one; home=$(node web); sleep 6
+        s node update --availability drain $home; has web image1; add web junk; away=$(node web); soon lists web.1.data
+        s service update -q -d --mount-add source=web.1.data,target=/data web
+        refused "volume use web.1.data $home" s volume move web.1.data $away
+        s volume use web.1.data $home; s volume move web.1.data $away; has web 'image1 one'"#,
     );
 }

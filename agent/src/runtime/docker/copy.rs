@@ -78,6 +78,7 @@ fn covering<'a>(directory: &str, temporary: &'a [String], others: &[String]) -> 
 impl ContainerFiles for EngineFiles {
     fn inspect(&self, path: String) -> BoxFuture<'_, Result<CopyPath, RuntimeError>> {
         async move {
+            self.runtime.refuse_moved(&self.container, &path)?;
             let client = self.runtime.client(CALL_DEADLINE)?;
             let options = ContainerArchiveInfoOptions { path: path.clone() };
             let info = client.get_container_archive_info(&self.container, Some(options));

@@ -289,11 +289,13 @@ impl DockerRuntime {
     pub(super) async fn complete_slot_volume(&self, name: &str) -> Result<(), RuntimeError> {
         let has_data = |writer: &Writer| places_of_volume(writer, name).next().is_some();
         let writers = self.leave_slot_data(has_data).await?;
-        let is_named = self
-            .inspect_named(name)
-            .await?
-            .is_some_and(|volume| volume.reported.left.is_none());
-        match writers.iter().find(|writer| writer.is_running && is_named) {
+        let directory = self.inspect_named(name).await?.and_then(|it| it.directory);
+        let is_reserved = directory
+            .is_some_and(|data| slot_moves::is_named(&data) && slot_moves::origin(&data).is_some());
+        match writers
+            .iter()
+            .find(|writer| writer.is_running && is_reserved)
+        {
             Some(writer) => Err(RuntimeError::Refused(format!(
                 "task {} still uses volume {name}: stop it, and try again",
                 writer.task_name

@@ -376,8 +376,16 @@ pub(super) fn owner<'a>(state: &'a State, name: &str) -> Result<&'a Node, Refuse
         refuse(mounts_of(state, name).any(|(_, mount)| mount.is_shared_volume()).then(|| {
             format!("volume {name} is on shared storage, which belongs to no node: to back it up, use --live")
         }))?;
+        let has_copy = |node: &&Node| state.reported_volume(&node.id, name).is_some();
+        let advice = match Vec::from_iter(state.nodes().filter(has_copy))[..] {
+            [node] => format!(
+                "to use its copy on {host}, run `swarmlet volume use {name} {host}`, and try again",
+                host = node.description.hostname
+            ),
+            _ => "see `swarmlet volume ls --copies`".to_owned(),
+        };
         return Err(Refused(format!(
-            "no service has used a local volume {name}: see `swarmlet volume ls`"
+            "no service has used a local volume {name}: {advice}"
         )));
     };
     let place = match state.node(&volume.node) {
