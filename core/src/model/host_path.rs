@@ -24,7 +24,7 @@ pub struct HostPath {
     pub node: NodeId,
     /// The host name of that node.
     pub hostname: String,
-    /// Its address. Both identify the host if it joins again.
+    /// The address of that node. With the host name, it identifies a host that joins again.
     #[serde(skip)]
     pub address: IpAddr,
     /// The first version of the service for which a user has given these files up.

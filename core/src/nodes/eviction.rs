@@ -106,7 +106,7 @@ pub struct EvictionCandidate {
 pub struct HostProcess {
     /// Zero for the first process.
     pub parent: u32,
-    /// Its private memory.
+    /// The memory that no other process shares.
     pub memory_bytes: u64,
 }
 

@@ -1,4 +1,4 @@
-//! Keeps a preview from writing to what a service outside of it uses. It runs code and migrations that nobody has
+//! Keeps a preview from writing to what a service outside of it uses. It runs code and migrations that are not
 //! accepted yet, and its pipeline reads no warning.
 //!
 //! The later request is refused, whether it is the preview's or the other service's. Steps and `run` have the mounts of
