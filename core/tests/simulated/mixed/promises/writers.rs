@@ -148,9 +148,12 @@ fn data(task: &Task) -> Vec<String> {
     let volumes = task.volumes().into_iter();
     let volumes =
         volumes.map(|name| format!("volume {name} of node {}", task.node.as_ref().unwrap()));
-    let paths = task.spec.written_paths().map(|path| match &task.node {
-        Some(node) if path.starts_with("/srv/") => format!("{path} of node {node}"),
-        _ => path.to_owned(),
+    let paths = task.spec.written_paths().map(|path| {
+        let path = path.replace("{{.Task.Slot}}", &task.slot.to_string());
+        match &task.node {
+            Some(node) if path.starts_with("/srv/") => format!("{path} of node {node}"),
+            _ => path,
+        }
     });
     paths.chain(volumes).collect()
 }
