@@ -81,9 +81,11 @@ impl Watch for FullDisksAvoided {
                     .is_none_or(|it| it.node.is_none())
         };
         for task in sight.state.tasks().filter(is_placed_now) {
-            // A path of the host may have its data only there.
+            // A path of the host may have its data only there, and slot data is only there.
             let mut slot = sight.before.tasks_in(&task.service, task.slot);
-            let has_data = task.spec.writes_shared_data() && slot.any(|old| old.node == task.node);
+            let has_data = slot.any(|old| {
+                old.node == task.node && (task.spec.writes_shared_data() || old.has_slot_data())
+            });
             // A service that keeps failing tries every node.
             let mut earlier = sight.before.tasks_of(&task.service);
             let has_failed = earlier
