@@ -10,7 +10,7 @@ use bytes::Bytes;
 use hyper::header::{AUTHORIZATION, DATE};
 use hyper::{Request, Response};
 use serde_json::Value;
-use swarmlet_http_client::HttpClient;
+use swarmlet_http_client::{HttpClient, OnlyReads};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc2822;
 use tokio::sync::OnceCell;
@@ -184,6 +184,12 @@ impl Client {
         );
         for (name, value) in signed.headers {
             request = request.header(name, value);
+        }
+        if ["Describe", "Get"]
+            .iter()
+            .any(|verb| call.action.starts_with(verb))
+        {
+            request = request.extension(OnlyReads);
         }
         let response = self
             .http

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use hyper::http::request::Builder;
 use hyper::{Request, StatusCode};
 use swarmlet_core::model::Cidr;
-use swarmlet_http_client::HttpClient;
+use swarmlet_http_client::{HttpClient, OnlyReads};
 use tokio::sync::Mutex;
 
 use crate::error::{AwsError, Result};
@@ -136,7 +136,7 @@ impl Metadata {
 /// Asks a service of the local machine for a text.
 pub(crate) async fn ask(request: Builder) -> Result<String> {
     let response = HttpClient::default()
-        .send(request.body(Bytes::new())?, DEADLINE)
+        .send(request.extension(OnlyReads).body(Bytes::new())?, DEADLINE)
         .await?;
     match response.status() {
         StatusCode::OK => Ok(String::from_utf8_lossy(response.body()).trim().to_owned()),

@@ -19,6 +19,7 @@ use hyper_util::rt::TokioIo;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::{ClientConfig, RootCertStore};
+use swarmlet_primitives::drill;
 use tokio::sync::OnceCell;
 use tokio_rustls::TlsConnector;
 use tokio_util::either::Either;
@@ -34,6 +35,11 @@ type AnyError = Box<dyn Error + Send + Sync>;
 /// Opens a connection for each request, because requests are rare. By default, it trusts the roots of the host.
 #[derive(Clone, Default)]
 pub struct HttpClient(Arc<OnceCell<TlsConnector>>);
+
+/// The extension of a request that changes nothing, and tells no one anything. A drill sends no other request. The method
+/// does not say so: AWS reads with `POST`, and a monitoring ping is a `GET`.
+#[derive(Debug, Clone, Copy)]
+pub struct OnlyReads;
 
 /// A request got no complete answer. The server may have carried it out.
 #[derive(Debug, thiserror::Error)]
@@ -100,6 +106,10 @@ impl HttpClient {
     ) -> Result<Response<Bytes>, Unreachable> {
         let host = request.uri().host().unwrap_or_default();
         let host = host.trim_matches(['[', ']']).to_owned();
+        if drill::current().is_some() && request.extensions().get::<OnlyReads>().is_none() {
+            let reason = drill::REFUSAL.to_owned();
+            return Err(Unreachable { host, reason });
+        }
         let exchange = self.exchange(&host, request, deadline, limit_bytes, transferred);
         let reason = match tokio::time::timeout(deadline, exchange).await {
             Ok(Ok(response)) => return Ok(response),

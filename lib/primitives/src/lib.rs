@@ -5,6 +5,7 @@
 mod backoff;
 pub mod byte_size;
 mod cidr;
+pub mod drill;
 mod ring;
 
 pub use backoff::Backoff;

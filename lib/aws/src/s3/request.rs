@@ -243,6 +243,9 @@ impl Bucket {
         for (name, value) in signed.headers {
             request = request.header(name, value);
         }
+        if call.method.is_safe() {
+            request = request.extension(swarmlet_http_client::OnlyReads);
+        }
         // S3 demands the length also of an empty body, which hyper leaves out.
         if call.method == Method::PUT || call.method == Method::POST {
             request = request.header("content-length", call.body.len());

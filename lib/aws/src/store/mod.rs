@@ -26,6 +26,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use bytes::Bytes;
 use swarmlet_core::backup_sets::{self, BackupSet, Entry};
 use swarmlet_core::model::Location;
+use swarmlet_primitives::drill;
 
 pub use error::StoreError;
 use files::NewFile;
@@ -104,6 +105,7 @@ impl Store {
         location: &Location,
         progress: Arc<AtomicU64>,
     ) -> Result<Upload, StoreError> {
+        refuse_in_drill("write", location)?;
         let sink = match location {
             Location::Path(path) => {
                 let file = NewFile::create(path).await;
@@ -179,6 +181,7 @@ impl Store {
 
     /// Removes one file or object, if it exists.
     pub async fn delete(&self, location: &Location) -> Result<(), StoreError> {
+        refuse_in_drill("remove", location)?;
         match location {
             Location::Path(path) => files::delete(path)
                 .await
@@ -238,6 +241,7 @@ impl Store {
     /// Discards what unfinished uploads have left below a directory or prefix. Uploads that still run there fail.
     pub async fn discard_unfinished(&self, location: &Location) -> Result<(), StoreError> {
         const VERB: &str = "remove unfinished uploads from";
+        refuse_in_drill(VERB, location)?;
         match location {
             Location::Path(path) => files::delete_partial(path)
                 .await
@@ -274,6 +278,15 @@ impl Store {
             false => bucket,
         })
     }
+}
+
+/// Every operation that changes anything begins with this.
+fn refuse_in_drill(verb: &str, location: &Location) -> Result<(), StoreError> {
+    let text = |_| format!("cannot {verb} {location}: {}", drill::REFUSAL);
+    drill::current()
+        .map(text)
+        .map(StoreError::Denied)
+        .map_or(Ok(()), Err)
 }
 
 /// What the keys below `key` begin with.
