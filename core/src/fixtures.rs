@@ -79,6 +79,8 @@ pub fn cluster() -> Cluster {
         incarnation: 0,
         removals: 0,
         unused_host_paths: Vec::new(),
+        is_drill: false,
+        recoveries: Vec::new(),
         host_scaling: None,
         is_backup_key_shown: false,
         backup_key: None,

@@ -51,7 +51,7 @@ mod testing;
 mod traffic;
 
 pub use data::{
-    anonymous_data, backup_schedule, backup_sets, cleanup, data_warnings, evacuation, files,
+    anonymous_data, backup_schedule, backup_sets, cleanup, data_warnings, drill, evacuation, files,
     host_paths, images, losses, operations, restore, second_servers, slot_data, stacks,
     untied_writers, volumes, wal,
 };

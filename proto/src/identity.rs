@@ -6,6 +6,7 @@
 mod file;
 
 use std::fmt;
+use std::num::NonZeroU64;
 
 use rustls::crypto::ring::default_provider;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
@@ -14,6 +15,9 @@ use swarmlet_core::model::{ClusterId, NodeId, Role, Timestamp};
 use x509_parser::prelude::{FromDer, X509Certificate, X509Name};
 use x509_parser::x509::AttributeTypeAndValue;
 use zeroize::Zeroizing;
+
+/// The common name of the root certificate of a [drill](swarmlet_core::drill).
+pub const DRILL_ROOT: &str = "swarmlet-drill-ca";
 
 /// The name of a role in certificates. Clients use it as the server name.
 #[must_use]
@@ -162,6 +166,16 @@ impl Identity {
         };
         identity.check_key().map_err(IdentityError::Key)?;
         Ok(identity)
+    }
+
+    /// A number for the node's [drill](swarmlet_core::drill); `None` in any other cluster.
+    #[must_use]
+    pub fn drill(&self) -> Option<NonZeroU64> {
+        let root = parse(&self.root).ok()?;
+        let name = only("common name", root.subject(), X509Name::iter_common_name).ok()?;
+        let digest = crate::token::ca_digest(&self.root);
+        NonZeroU64::new(u64::from_le_bytes(*digest.first_chunk()?) | 1)
+            .filter(|_| name == DRILL_ROOT)
     }
 
     /// Checks that the key is usable and matches the certificate.

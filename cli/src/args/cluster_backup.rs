@@ -29,6 +29,12 @@ pub(crate) struct ClusterRestoreArgs {
     /// Do not ask for confirmation
     #[arg(short, long)]
     pub(crate) yes: bool,
+    /// On a new host: test the backup in an isolated copy of the cluster
+    ///
+    /// The real cluster may keep running. A drill only reads backups, and its tasks reach nothing outside it. To end it, run
+    /// `swarmlet leave --force`.
+    #[arg(long)]
+    pub(crate) drill: bool,
     /// On a new host: file that contains the backup key
     ///
     /// By default, the key is read from SWARMLET_BACKUP_KEY.

@@ -29,6 +29,9 @@ const BUCKET_DEADLINE: Duration = Duration::from_secs(6 * 3600);
 /// Interval between two questions about the volumes that return.
 pub(super) const POLL: Duration = Duration::from_millis(500);
 
+const DRILL: &str = "The drill changes nothing outside its hosts. Its tasks reach only each other, and have empty volumes \
+    in place of shared storage and host paths.";
+
 /// Backs up the cluster.
 ///
 /// # Errors
@@ -111,6 +114,7 @@ pub(crate) fn request(args: &ClusterRestoreArgs) -> Result<v1::RestoreClusterReq
     };
     let mut request = v1::RestoreClusterRequest {
         key,
+        is_drill: args.drill,
         host: Some(v1::InitRequest {
             advertise_addr: args.advertise_addr.clone().unwrap_or_default(),
             availability: Availability::Active.to_string(),
@@ -156,16 +160,22 @@ pub(crate) async fn restore(
         let _wait = Wait::at_most(DEADLINE, "the restore of the cluster");
         call_within(DEADLINE, client.backups().restore_cluster(request)).await
     };
-    if !args.yes {
+    if !args.yes || args.drill {
         let dry_run = v1::RestoreClusterRequest {
             dry_run: true,
             ..request.clone()
         };
         let plan = send(dry_run).await?;
-        if plan.is_new_host || !plan.changes.is_empty() {
+        ensure!(
+            plan.is_drill == args.drill,
+            "the daemon's version does not support --drill, so nothing was restored: upgrade swarmlet on that host"
+        );
+        if !args.yes && (plan.is_new_host || !plan.changes.is_empty()) {
             ask(&plan)?;
         }
-        request.confirmed = Some(plan);
+        // The cluster that a drill copies may make a newer backup at any time.
+        let is_binding = !(args.yes || (plan.is_drill && plan.is_new_host));
+        request.confirmed = is_binding.then_some(plan);
     }
     // Tasks need their images at once, but a new host can take them only when it is a manager.
     let is_member = call(client.local().info(v1::InfoRequest {})).await?.state == "active";
@@ -177,6 +187,11 @@ pub(crate) async fn restore(
     let answer = send(request).await?;
     let backup = origin(&answer);
     match &answer.host {
+        Some(_) if answer.is_drill => print(&format!(
+            "Restored {backup} as a drill:\n{}{DRILL} To add hosts, run `swarmlet join-token worker`. To end the drill \
+             and delete its volumes, run `swarmlet leave --force` on each of its hosts.\n",
+            listed(&answer)
+        ))?,
         Some(host) => print(&format!(
             "Restored {backup}:\n{}This node ({}) is now the only manager. Join tokens are those of the \
              backup. To add a worker, run:\n\n    swarmlet join --token {} {}\n\nTo add a manager, run \
@@ -240,6 +255,7 @@ fn listed(answer: &v1::RestoreClusterResponse) -> String {
 
 fn ask(plan: &v1::RestoreClusterResponse) -> Result<()> {
     let rest = match plan.is_new_host {
+        true if plan.is_drill => DRILL,
         true => {
             "This host becomes the only manager. Continue only if the old managers are permanently lost."
         }

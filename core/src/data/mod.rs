@@ -5,6 +5,7 @@ pub mod backup_schedule;
 pub mod backup_sets;
 pub mod cleanup;
 pub mod data_warnings;
+pub mod drill;
 pub mod evacuation;
 pub mod files;
 pub mod host_paths;

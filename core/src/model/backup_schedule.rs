@@ -68,6 +68,9 @@ pub struct DestinationState {
     /// The names of the newest sets with a difference whose base is not there.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub sets_without_base: Vec<String>,
+    /// Until when another cluster counts as [writing](crate::backup_sets::writers) there.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub other_writer_until: Option<Timestamp>,
 }
 
 /// A set that was complete, and that the leader has not removed.

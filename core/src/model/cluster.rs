@@ -60,6 +60,13 @@ pub struct Cluster {
     /// The [`host_paths`](crate::host_paths) of removed services, oldest first.
     #[serde(skip)]
     pub unused_host_paths: Vec<super::HostPath>,
+    /// Whether it is a [drill](crate::drill). This never changes.
+    #[serde(skip)]
+    pub is_drill: bool,
+    /// The times of its disaster recoveries since version 0.7, oldest first. They tell its backups from those of other
+    /// [writers](crate::backup_sets::writers).
+    #[serde(skip)]
+    pub recoveries: Vec<Timestamp>,
 }
 
 impl Cluster {

@@ -3,7 +3,7 @@
 use crate::model::{Mount, MountKind, TaskSpec};
 
 /// The paths of the engine's socket on a host. Clients use the first one.
-const PATHS: [&str; 2] = ["/var/run/docker.sock", "/run/docker.sock"];
+pub(crate) const PATHS: [&str; 2] = ["/var/run/docker.sock", "/run/docker.sock"];
 
 impl TaskSpec {
     /// The paths in the container at which it gets swarmlet's socket.

@@ -15,7 +15,7 @@
 
 pub(crate) mod constraint;
 pub(crate) mod defaults;
-mod docker_socket;
+pub(crate) mod docker_socket;
 pub(crate) mod file;
 pub(crate) mod format_1;
 pub(crate) mod guards;

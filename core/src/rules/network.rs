@@ -3,7 +3,8 @@
 use std::net::Ipv4Addr;
 
 use crate::model::{
-    Cidr, EndpointMode, Network, NoAddress, ServiceAddress, ServiceSpec, TaskNetwork, TaskSpec,
+    Cidr, EndpointMode, EngineNetwork, Network, NoAddress, ServiceAddress, ServiceSpec,
+    TaskNetwork, TaskSpec,
 };
 use crate::state::State;
 
@@ -50,18 +51,26 @@ pub(crate) fn overlap(state: &State, subnet: &Cidr) -> Option<String> {
 
 /// The networks of a task on a node with a container network, with a free address in each.
 pub(crate) fn task_networks(state: &State, spec: &TaskSpec) -> Result<Vec<TaskNetwork>, NoAddress> {
-    let networks = attached(state, spec)?.into_iter();
+    let in_default = TaskSpec::default();
+    let is_moved = state.is_drill() && leads_outside(spec);
+    let networks = attached(state, if is_moved { &in_default } else { spec })?.into_iter();
     let place = |network: &Network| {
         Ok(TaskNetwork {
             id: network.id.clone(),
             name: network.spec.name.clone(),
             subnet: network.subnet,
-            internal: network.spec.internal,
+            internal: network.spec.internal || state.is_drill(),
             mtu: network.spec.mtu,
             address: free_address(state, network)?,
         })
     };
     networks.map(place).collect()
+}
+
+/// Whether a task is in a network of the engine that a drill replaces with the default network.
+pub(crate) fn leads_outside(spec: &TaskSpec) -> bool {
+    spec.engine_network()
+        .is_some_and(|network| network != EngineNetwork::None)
 }
 
 /// The addresses of a service, one for each of its networks. It keeps those that it has.

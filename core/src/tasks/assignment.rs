@@ -59,6 +59,9 @@ pub fn for_node<'a>(
                 container.settings.stop_grace_period = Some(Duration::ZERO);
             }
         }
+        if state.is_drill() {
+            crate::drill::confine(&mut sent.to_mut().spec);
+        }
         for (index, container) in task.spec.containers.iter().enumerate() {
             let sidecar = container.sidecar.as_ref();
             let name = sidecar.map_or(task.service_name.as_str(), |it| &it.name);

@@ -22,6 +22,7 @@ pub(super) fn shown(state: &State) -> Result<v1::InspectClusterResponse, Status>
         created_at_ms: cluster.created_at.0,
         spec: Some((&cluster.spec).into()),
         root: cluster.root_ca.certificate.clone(),
+        is_drill: cluster.is_drill,
     })
 }
 

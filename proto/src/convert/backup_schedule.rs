@@ -20,7 +20,8 @@ record!(DestinationState {
     missing,
     lost,
     missing_backups,
-    sets_without_base
+    sets_without_base;
+    other_writer_until = other_writer_until_ms
 });
 record!(LostSet { bytes, is_partial, unmounted; set = set_ms, ends_at = ends_at_ms });
 record!(MissingBackup { location, earlier });

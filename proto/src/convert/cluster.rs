@@ -11,8 +11,8 @@ use crate::v1;
 
 record!(Cluster {
     id, version, spec, root_ca, worker_secret, manager_secret, schema, next_raft_id, incarnation,
-    removals, is_backup_key_shown, backup_key, returning, host_scaling, unused_host_paths;
-    created_at = created_at_ms
+    removals, is_backup_key_shown, backup_key, returning, host_scaling, unused_host_paths, is_drill;
+    created_at = created_at_ms, recoveries = recoveries_ms
 });
 record!(ClusterSpec {
     task_history_limit, address_pool, managers, aws, scale_hosts, metrics_allow;

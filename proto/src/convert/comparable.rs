@@ -135,6 +135,11 @@ const LATER: &[(u32, &Path)] = &[
     // services.host_paths and cluster.unused_host_paths. `apply` sets them only once schema 7 is in use.
     (7, &[4, 1140]),
     (7, &[2, 1140]),
+    // cluster.is_drill and recoveries_ms. They have no feature: a recovery sets them, and leaves one manager.
+    (7, &[2, 1180]),
+    (7, &[2, 1181]),
+    // backup_schedule.observed.other_writer_until_ms, which the leader sets only once schema 7 is in use
+    (7, &[160, 482, 1180]),
     // tasks.restart.in_place, which only the files of a node have
     (6, &[5, 13, 990]),
     // networks.spec.mtu

@@ -3954,6 +3954,10 @@ pub struct Cluster {
     pub host_scaling: ::core::option::Option<HostScaling>,
     #[prost(message, repeated, tag = "1140")]
     pub unused_host_paths: ::prost::alloc::vec::Vec<HostPath>,
+    #[prost(bool, tag = "1180")]
+    pub is_drill: bool,
+    #[prost(uint64, repeated, tag = "1181")]
+    pub recoveries_ms: ::prost::alloc::vec::Vec<u64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 #[prost(skip_debug)]
@@ -5435,6 +5439,8 @@ pub struct DestinationState {
     pub missing_backups: ::prost::alloc::vec::Vec<MissingBackup>,
     #[prost(string, repeated, tag = "630")]
     pub sets_without_base: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(uint64, optional, tag = "1180")]
+    pub other_writer_until_ms: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LostSet {
@@ -13946,6 +13952,9 @@ pub struct RestoreClusterRequest {
     /// The digests of the blobs that the client has, and sends if the cluster lacks them.
     #[prost(string, repeated, tag = "470")]
     pub sent_blobs: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Earlier versions ignore it, so a client first checks the answer to a dry run.
+    #[prost(bool, tag = "1180")]
+    pub is_drill: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RestoreClusterResponse {
@@ -13972,6 +13981,8 @@ pub struct RestoreClusterResponse {
     /// The host is in no cluster, and becomes the only manager.
     #[prost(bool, tag = "8")]
     pub is_new_host: bool,
+    #[prost(bool, tag = "1180")]
+    pub is_drill: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListReturningRequest {}
@@ -15803,6 +15814,8 @@ pub struct InspectClusterResponse {
     /// In DER.
     #[prost(bytes = "vec", tag = "5")]
     pub root: ::prost::alloc::vec::Vec<u8>,
+    #[prost(bool, tag = "1180")]
+    pub is_drill: bool,
 }
 /// Absent settings stay as they are.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

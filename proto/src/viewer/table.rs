@@ -93,7 +93,7 @@ pub(super) static MESSAGES: &[&[(u32, Rule)]] = &[
     &[(1, Shown), (2, Shown), (3, Shown)], // Applied
     &[(1, Shown), (2, Shown), (3, Shown), (4, Shown), (5, Shown), (6, Shown), (7, Shown), (8, Shown), (9, Shown), (40, Message(88)), (490, Shown), (491, Shown)], // InfoResponse
     &[(1, Shown), (2, Shown), (3, Hidden)], // RaftInfo
-    &[(1, Shown), (2, Shown), (3, Shown), (4, Message(90)), (5, Shown)], // InspectClusterResponse
+    &[(1, Shown), (2, Shown), (3, Shown), (4, Message(90)), (5, Shown), (1180, Shown)], // InspectClusterResponse
     &[(1, Shown), (2, Shown), (3, Shown), (400, Shown), (480, Shown), (481, Shown), (670, Message(91)), (800, Shown), (801, Message(92))], // ClusterSpec
     &[(1, Shown)], // CidrList
     &[(1, Shown), (2, Shown), (3, Shown), (4, Shown)], // AwsTrust
@@ -143,7 +143,7 @@ pub(super) static MESSAGES: &[&[(u32, Rule)]] = &[
     &[(1, Shown), (2, Shown), (3, Shown), (4, Shown), (5, Shown), (6, Shown), (7, Shown), (8, Shown), (9, Shown), (10, Shown), (11, Shown), (12, Prose), (13, Shown), (180, Shown), (450, Shown), (451, Shown), (490, Shown)], // Operation
     &[(1, Message(138)), (2, Shown), (3, Shown), (4, Shown), (630, Shown), (660, Shown)], // BackupScheduleResponse
     &[(1, Shown), (2, Shown), (3, Shown), (4, Shown), (5, Shown), (6, Shown), (7, Shown), (8, Message(147)), (9, Message(148)), (10, Shown), (480, Message(146)), (481, Shown), (482, Message(139)), (630, Message(142)), (700, Message(143))], // BackupSchedule
-    &[(2, Message(140)), (3, Message(140)), (4, Message(141)), (630, Shown)], // DestinationState
+    &[(2, Message(140)), (3, Message(140)), (4, Message(141)), (630, Shown), (1180, Shown)], // DestinationState
     &[(1, Shown), (2, Shown), (3, Shown), (4, Hidden), (5, Shown)], // LostSet
     &[(1, Shown), (2, Message(131))], // MissingBackup
     &[(1, Shown), (2, Shown), (3, Message(131))], // BackupNote

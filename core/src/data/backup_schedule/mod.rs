@@ -107,7 +107,7 @@ pub struct Settings {
 /// What is due, for a leader that is not in the middle of an attempt.
 #[must_use]
 pub fn due(state: &State, now: Timestamp) -> Option<Due> {
-    let schedule = state.backup_schedule()?;
+    let schedule = state.writable_schedule()?;
     if is_paused(state, now) {
         return None;
     }

@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! PREFIX/CLUSTER-ID/20261226T031500Z/scheduled              first; only in sets that the leader made
+//!                                    by-N                   before it, after a recovery: see `writers.rs`
 //!                                    volumes/NAME.dump-of-N  or files-of-N; empty; N names the data
 //!                                    volumes/NAME.size-S-R   empty; the stored and the restored size of files
 //!                                    volumes/NAME.base-SET   or NAME.listing: see `differences.rs`
@@ -17,6 +18,7 @@
 mod choice;
 mod differences;
 mod retention;
+pub mod writers;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -38,6 +40,8 @@ const SUFFIX: &str = ".backup";
 /// One object of a set. They are removed in the reverse order, so that no set looks complete meanwhile.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Item {
+    /// Says which [writer](writers) made the set.
+    Writer(Timestamp),
     /// Says that the leader made the set, and may remove it.
     Marker,
     /// Says that a volume is missing, although the set may have the backup of the cluster.
@@ -132,7 +136,9 @@ impl Item {
             | Self::Base(name, _)
             | Self::Listing(name)
             | Self::Volume(name) => Some(name),
-            Self::Marker | Self::Incomplete | Self::Images | Self::Cluster => None,
+            Self::Writer(_) | Self::Marker | Self::Incomplete | Self::Images | Self::Cluster => {
+                None
+            }
         }
     }
 
@@ -162,6 +168,7 @@ impl Item {
     #[must_use]
     pub fn name(&self) -> String {
         match self {
+            Self::Writer(writer) => format!("by-{}", writer.0),
             Self::Marker => "scheduled".to_owned(),
             Self::Incomplete => "incomplete".to_owned(),
             Self::Images => "images".to_owned(),
@@ -305,7 +312,7 @@ pub fn sets(listed: &Location, entries: &[Entry]) -> Vec<BackupSet> {
     sets.retain(|_, set| {
         !set.items
             .keys()
-            .all(|item| matches!(item, Item::Data(..) | Item::Size(..)))
+            .all(|item| matches!(item, Item::Writer(_) | Item::Data(..) | Item::Size(..)))
     });
     let mut checked = Vec::new();
     for mut set in sets.into_values() {
@@ -370,6 +377,9 @@ fn parse(path: &str) -> Option<(&str, Timestamp, Item)> {
     let mut parts = path.rsplit('/').filter(|part| !part.is_empty());
     let (item, time) = match (parts.next()?, parts.next()?) {
         (file, "volumes") => (Item::of_volume_file(file)?, parts.next()?),
+        (file, time) if file.starts_with("by-") => {
+            (Item::Writer(Timestamp(file[3..].parse().ok()?)), time)
+        }
         (file, time) => {
             let mut items =
                 [Item::Marker, Item::Incomplete, Item::Images, Item::Cluster].into_iter();

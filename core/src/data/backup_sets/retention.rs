@@ -52,7 +52,8 @@ pub fn removals(
         part.items
             .retain(|item, _| !item.belongs_to().is_some_and(stays));
         if part.items.len() < set.items.len() {
-            part.items.remove(&Item::Marker);
+            part.items
+                .retain(|item, _| !matches!(item, Item::Marker | Item::Writer(_)));
         }
         removals.extend(Some(part).filter(|part| !part.items.is_empty()));
     }

@@ -361,3 +361,64 @@ fn the_new_host_has_yet_to_report_its_volumes() {
     new.ok(crate::volumes::report(&new.state, &node_id(9), &list).unwrap());
     assert_eq!(reason(&new), None);
 }
+
+#[test]
+fn a_drill_has_no_way_to_its_origin() {
+    let mut old = world();
+    let (mut proxy, mut uploads) = (publishing("proxy", 443), volume("uploads"));
+    proxy.task.networks = vec![crate::model::Attachment {
+        network: "host".to_owned(),
+        aliases: Vec::new(),
+    }];
+    (proxy.ports[0].mode, proxy.ports[0].target) = (crate::model::PortMode::Host, 443);
+    uploads.options.volume.driver.name = "efs".to_owned();
+    proxy.task.containers[0].mounts = vec![uploads];
+    proxy.task.containers[0].settings.aws_role =
+        Some("arn:aws:iam::123456789012:role/shop".to_owned());
+    old.create(4, proxy);
+    let mut nightly = spec("nightly", 1);
+    nightly.mode = crate::model::ModeKind::ReplicatedJob.initial();
+    nightly.triggers.schedule = Some("* * * * *".to_owned());
+    nightly.normalize();
+    old.create(5, nightly);
+    old.settle();
+
+    let mut new = on_node_9(&old);
+    new.ok(Command::EndReturn {
+        volume: "data".to_owned(),
+    });
+    let due = |world: &World| crate::triggers::advance(&world.state, Timestamp(9_000_000)).len();
+    assert_eq!(due(&new), 1);
+    let origin = old.state.cluster().unwrap().clone();
+    let credentials = crate::drill::Credentials {
+        root_ca: origin.root_ca,
+        worker_secret: origin.worker_secret,
+        manager_secret: origin.manager_secret,
+        backup_key: crate::model::BackupKey {
+            text: String::new(),
+        },
+    };
+    new.state = crate::drill::begin(new.state, &node_id(9), credentials);
+    invariants::check(&new.state).unwrap();
+    assert_eq!((new.state.nodes().count(), due(&new)), (1, 0));
+
+    new.node_is(9, NodeState::Ready);
+    new.settle();
+    let placed = new
+        .state
+        .tasks()
+        .filter(|task| task.service == service_id(4) && task.is_live());
+    let sent = &crate::assignment::for_node(&new.state, placed)[0];
+    assert_eq!(
+        (sent.spec.engine_network(), sent.ports[0].mode),
+        (None, crate::model::PortMode::Ingress)
+    );
+    assert_eq!(sent.spec.aws_roles().count(), 0);
+    assert!(
+        sent.spec.containers[0].mounts[0]
+            .options
+            .volume
+            .driver
+            .is_plain()
+    );
+}

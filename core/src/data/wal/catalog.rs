@@ -85,6 +85,29 @@ impl Catalog {
         }
     }
 
+    /// Leaves out whole archives.
+    pub fn retain_archives(&mut self, is_kept: impl Fn(ArchiveId) -> bool) {
+        self.archives.retain(|archive, _| is_kept(*archive));
+    }
+
+    /// The time of the newest piece of each archive, or else that of its start.
+    #[must_use]
+    pub fn last_writes(&self) -> BTreeMap<ArchiveId, Timestamp> {
+        let time = |object: &Object| match object {
+            Object::Piece(piece) => Some(piece.time),
+            _ => None,
+        };
+        let archives = self.archives.iter();
+        archives
+            .map(|(id, objects)| {
+                (
+                    *id,
+                    objects.iter().filter_map(time).max().unwrap_or(id.started),
+                )
+            })
+            .collect()
+    }
+
     /// Leaves out an object that has expired.
     pub fn remove(&mut self, archive: ArchiveId, object: &Object) {
         if let Some(objects) = self.archives.get_mut(&archive) {

@@ -96,7 +96,7 @@ const MAX_REASON_BYTES: usize = 1000;
 #[must_use]
 pub fn archived(state: &State) -> BTreeSet<String> {
     let mut names = BTreeSet::new();
-    for service in scheduling(state).filter(|_| state.backup_schedule().is_some()) {
+    for service in scheduling(state).filter(|_| state.writable_schedule().is_some()) {
         for source in service.spec.continuous_sources() {
             let volumes = state
                 .volumes()

@@ -54,6 +54,7 @@ pub fn go_on_alone(state: &State, survivor: &Survivor) -> Result<State, Recovery
     let raft_id = own.raft_id;
     let version = Version(state.version().0 + VERSIONS);
     cluster.incarnation = (cluster.incarnation + 1).max(survivor.now.0);
+    cluster.recoveries.push(Timestamp(cluster.incarnation));
     cluster.version = version;
 
     let now = state.time().max(survivor.now);

@@ -34,12 +34,13 @@ pub(super) fn find(state: &State, now: Timestamp) -> Vec<Finding> {
     }
     found.extend(last_backups(state));
     found.extend(MemberVolumes::all(state).filter_map(|members| incomplete(members, now)));
-    if let Some(schedule) = state.backup_schedule() {
+    if let Some(schedule) = state.writable_schedule() {
         let is_true =
             |age: &Finding| age.level != FindingLevel::Ok || schedule.missing_set().is_none();
         found.extend(Some(age(schedule, now)).filter(is_true));
         found.extend(lost(schedule, now));
         found.extend(without_base(schedule, now));
+        found.extend(other_writer(schedule, now));
         found.extend(failing(schedule));
         found.extend(unmarked(state, &in_use));
     }
@@ -188,6 +189,27 @@ fn live_database(state: &State, name: &str, backup: &LastBackup) -> Option<Findi
         &format!("volume {name}"),
         Some(backup.at),
     ))
+}
+
+fn other_writer(schedule: &BackupSchedule, now: Timestamp) -> Option<Finding> {
+    let until = schedule
+        .observed
+        .as_ref()?
+        .other_writer_until
+        .filter(|until| now < *until)?;
+    let found = Problem.of(
+        BACKUPS,
+        format!(
+            "two clusters write backups to {}, because one was restored while the other still runs; a restore on a new host \
+             may take the data of either",
+            schedule.destination
+        ),
+        &format!(
+            "stop swarmlet on the hosts of the cluster that does not serve your users, then in the other one run `swarmlet \
+             cluster backups run`; this problem then ends by {until}"
+        ),
+    );
+    Some(found.posted("backup-two-writers", "cluster", Some(now)))
 }
 
 fn without_base(schedule: &BackupSchedule, now: Timestamp) -> Option<Finding> {

@@ -110,6 +110,7 @@ pub enum FindingLevel {
 pub fn all(state: &State, now: Timestamp) -> Vec<Finding> {
     let state = &*crate::selftest::hide(state);
     let mut found = nodes::find(state);
+    found.extend(state.is_drill().then(drill));
     for service in state.services().filter(|it| it.spec.one_off.is_none()) {
         let object = FindingObject::Service(service.spec.name.clone());
         found.extend(object.owning(of_service(state, service, now)));
@@ -249,6 +250,15 @@ impl Finding {
             ..self
         }
     }
+}
+
+fn drill() -> Finding {
+    let found = FindingLevel::Warning.of(
+        "drill",
+        "this cluster is a drill: it makes no backups, starts no scheduled jobs, and its tasks reach nothing outside it",
+        "to end the drill and delete its volumes, on each of its hosts run `swarmlet leave --force`",
+    );
+    found.named("drill")
 }
 
 fn certificate(state: &State, name: &str, now: Timestamp) -> Option<Finding> {

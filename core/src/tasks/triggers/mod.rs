@@ -35,6 +35,7 @@
 //! | the schedule is changed, or the job is scaled up from zero | earlier due times do not count |
 //! | a deployment holds back its new version | it runs the old one; a new job does not run, and its due times do not count |
 //! | the cluster is restored on a new host | nothing starts until its volumes have returned |
+//! | the cluster is a [drill](crate::drill) | only requests start runs |
 
 #[cfg(test)]
 mod tests;
@@ -61,7 +62,7 @@ pub fn advance(state: &State, now: Timestamp) -> Vec<Command> {
     if state.cluster().is_none_or(|it| it.returning.is_some()) {
         return Vec::new();
     }
-    let steps = jobs(state).filter_map(|service| step(service, now));
+    let steps = jobs(state).filter_map(|service| step(state, service, now));
     steps.map(Command::StepJob).collect()
 }
 
@@ -113,9 +114,9 @@ fn due(calendar: &Calendar, handled: Timestamp, now: Timestamp) -> Option<Due> {
     Some(recent.map_or(Due::Missed(first), Due::OnTime))
 }
 
-fn step(service: &Service, now: Timestamp) -> Option<JobStep> {
+fn step(state: &State, service: &Service, now: Timestamp) -> Option<JobStep> {
     let (runs, triggers) = (&service.runs, &service.spec.triggers);
-    let calendar = service.spec.calendar();
+    let calendar = service.spec.calendar().filter(|_| !state.is_drill());
     let found = calendar.and_then(|calendar| due(&calendar, runs.handled, now));
     let catches_up = triggers.missed_fires() == MissedFires::One;
     let queues = triggers.concurrency() == Concurrency::Queue;

@@ -118,7 +118,7 @@ pub(super) fn networks(state: &State) -> Vec<NetworkTable> {
     let networks = state.networks().map(|network| NetworkTable {
         id: network.id.clone(),
         name: network.spec.name.clone(),
-        internal: network.spec.internal,
+        internal: network.spec.internal || state.is_drill(),
         forward: network.spec.forward,
         subnet: network.subnet,
         services: state

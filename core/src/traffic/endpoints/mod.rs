@@ -295,6 +295,10 @@ fn listener(state: &State, service: &Service, port: &PortSpec) -> Listener {
         listener.expects_endpoint = successor::is_primary_expected(state, service);
         listener.endpoints = Vec::from_iter(primary_endpoint(state, &route, port));
     }
+    // The networks of a drill are internal, so the engine opens no task port.
+    for endpoint in listener.endpoints.iter_mut().filter(|_| state.is_drill()) {
+        endpoint.is_private = true;
+    }
     listener
 }
 

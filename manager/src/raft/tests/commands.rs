@@ -35,6 +35,8 @@ pub(in crate::raft) fn init() -> Command {
             incarnation: 0,
             removals: 0,
             unused_host_paths: Vec::new(),
+            is_drill: false,
+            recoveries: Vec::new(),
             host_scaling: None,
             is_backup_key_shown: false,
             backup_key: None,

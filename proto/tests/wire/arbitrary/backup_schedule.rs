@@ -156,6 +156,7 @@ fn observed() -> BoxedStrategy<DestinationState> {
         .prop_map(
             |(mounts, missing, lost, missing_backups)| DestinationState {
                 sets_without_base: mounts.keys().cloned().collect(),
+                other_writer_until: lost.as_ref().map(|lost| lost.set),
                 mounts,
                 missing,
                 lost,

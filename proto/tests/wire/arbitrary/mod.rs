@@ -462,6 +462,8 @@ fn cluster() -> impl Strategy<Value = Cluster> {
                 is_backup_key_shown,
                 removals: incarnation / 3,
                 unused_host_paths: vec![host_path(incarnation)],
+                is_drill: incarnation % 2 == 1,
+                recoveries: vec![Timestamp(incarnation)],
                 host_scaling,
                 backup_key,
                 returning,
