@@ -464,9 +464,22 @@ impl Agent {
         {
             tracing::warn!(%error, "cannot remove the container networks from the engine");
         }
+        if swarmlet_primitives::drill::current().is_some() {
+            self.remove_drill_volumes().await;
+        }
         plain_files::remove_all(&self.scope);
         self.store.wipe()?;
         Ok(())
+    }
+
+    /// In a drill, the runtime lists only the volumes that this drill has created. No later cluster uses one that stays.
+    async fn remove_drill_volumes(&self) {
+        for volume in self.runtime.volumes().await.unwrap_or_default().volumes {
+            let (name, identity) = (&volume.reported.name, &volume.reported.identity);
+            if let Err(error) = self.runtime.remove_volume(name, identity).await {
+                tracing::warn!(volume = name, %error, "cannot remove a volume of the drill");
+            }
+        }
     }
 }
 

@@ -20,6 +20,15 @@ use crate::node::{InitOptions, Origin};
 const NO_KEY: &str = "this host is not in a cluster, so the restore needs the backup key: pass the key with \
     --key-file, or set SWARMLET_BACKUP_KEY";
 
+const NOT_A_DRILL: &str = "--drill needs a host that is not in a cluster, so nothing was restored: run the command on a \
+    spare host";
+
+const IS_A_DRILL: &str = "this host runs a drill, so nothing was restored: to restore within the drill, add --drill; for a \
+    real restore, first end the drill with `swarmlet leave --force`";
+
+const OF_A_DRILL: &str = "this is the backup of a drill, so nothing was restored: add --drill, or specify a backup of the \
+    real cluster";
+
 pub(crate) struct BackupsService(Arc<Daemon>);
 
 pub(crate) fn server(daemon: Arc<Daemon>) -> LocalBackupsServer<BackupsService> {
@@ -112,6 +121,11 @@ async fn restore(
     // Below Raft's files, so that it is removed together with the manager's other copies of the state.
     let keep_in = daemon.layout.root().join("raft").join("replaced");
     let manager = manager(&daemon).await?;
+    let is_drill = manager.state().is_drill();
+    if request.is_drill != is_drill {
+        let refusal = if is_drill { IS_A_DRILL } else { NOT_A_DRILL };
+        return Err(Status::failed_precondition(refusal));
+    }
     manager
         .restore(source, mode, &request.sent_blobs, &keep_in)
         .await
@@ -135,6 +149,13 @@ async fn on_new_host(
             "the backup key decrypts a backup of a different cluster, not of the lost cluster: store the lost \
              cluster's backup key; or, to restore the other cluster, use `swarmlet cluster restore`",
         ));
+    }
+    if request.is_drill {
+        backup.is_drill = true;
+    } else if backup.is_drill {
+        return Err(Status::failed_precondition(OF_A_DRILL));
+    } else {
+        backup.refuse_running_cluster().await?;
     }
     let mut answer = describe(&backup);
     let supply = backup.supply(&backup.state, &request.sent_blobs).await?;
@@ -169,22 +190,35 @@ fn describe(backup: &Backup) -> v1::RestoreClusterResponse {
     changes.sort();
     let names = Vec::from_iter(returning.iter().map(|(name, _)| name.clone()));
     let lost = lost_volumes(state, &names);
+    let unless = |host: &str| {
+        let clause = (!backup.is_drill).then(|| format!(", unless {host} reconnects"));
+        clause.unwrap_or_default()
+    };
     for volume in state.volumes().filter(|volume| !volume.is_per_node) {
         let (name, host) = (&volume.name, &volume.hostname);
         if let Some(database) = MemberVolumes::emptied_with(state, name)
             && lost.iter().any(|lost| lost.name == *name)
         {
-            let service = &database.service.spec.name;
-            changes.push(format!(
-                "start with an empty volume {name}, unless a member of {service} reconnects"
-            ));
+            let unless = unless(&format!("a member of {}", database.service.spec.name));
+            changes.push(format!("start with an empty volume {name}{unless}"));
             continue;
         }
         changes.push(match returning.iter().find(|(saved, _)| saved == name) {
             Some((_, time)) => {
-                let other = backup.manual.get(name).map(|it| format!("; {it}")).unwrap_or_default();
-                let wal = if swarmlet_core::wal::status(state, name).is_some() { " and its later WAL" } else { "" };
-                format!("restore volume {name} from its backup of {time}{wal}, unless {host} reconnects{other}")
+                let other = backup
+                    .manual
+                    .get(name)
+                    .map(|it| format!("; {it}"))
+                    .unwrap_or_default();
+                let wal = if swarmlet_core::wal::status(state, name).is_some() {
+                    " and its later WAL"
+                } else {
+                    ""
+                };
+                format!(
+                    "restore volume {name} from its backup of {time}{wal}{}{other}",
+                    unless(host)
+                )
             }
             None => {
                 let why = backup.manual.get(name);
@@ -208,6 +242,7 @@ fn describe(backup: &Backup) -> v1::RestoreClusterResponse {
     v1::RestoreClusterResponse {
         changes,
         is_new_host: true,
+        is_drill: backup.is_drill,
         volumes: names,
         ..backup.summary()
     }

@@ -101,6 +101,7 @@ impl Node {
             docker_socket,
             stop,
         } = parts;
+        swarmlet_primitives::drill::set(identities.identity().drill());
         let balancer = match balancer {
             Some(balancer) => balancer,
             None => start_balancer(layout, &record, runtime.kind(), lb_unit).await,

@@ -153,6 +153,7 @@ impl Manager {
         let (state, plan) = self.plan_restore(&backup, &supply).await?;
         let answer = v1::RestoreClusterResponse {
             changes: plan.changes,
+            is_drill: state.is_drill(),
             ..backup.summary()
         };
         match mode {
@@ -268,12 +269,22 @@ impl Manager {
             node.lifecycle.instance = Some(instance);
             node.spec.labels.insert(Node::ZONE.to_owned(), zone);
         }
-        let identity = first_identity(&cluster.root_ca, &cluster.id, &node.id)?;
+        let drill = backup
+            .is_drill
+            .then(|| cluster_backup::drill_credentials(cluster));
+        let (drill, host) = (drill.transpose()?, node.id.clone());
+        let root = drill
+            .as_ref()
+            .map_or(&cluster.root_ca, |drill| &drill.root_ca);
+        let identity = first_identity(root, &cluster.id, &host)?;
         let identities = IdentityStore::new(identity.clone())?;
         let prefix = backup.prefix.as_ref().map(ToString::to_string);
         let names: Vec<String> = backup.volumes.keys().cloned().collect();
         let set = prefix.as_deref().map(|prefix| (prefix, &names[..]));
-        let state = restore::on_new_host(&backup.state, node, set, clock::now())?;
+        let mut state = restore::on_new_host(&backup.state, node, set, clock::now())?;
+        if let Some(credentials) = drill {
+            state = swarmlet_core::drill::begin(state, &host, credentials);
+        }
 
         // An empty log with a vote, which the snapshot then replaces as in any disaster recovery.
         let empty = open_raft(&config, &identities, raft_id).await?;

@@ -200,6 +200,7 @@ impl Manager {
         raft: Raft,
         features: &'static [Feature],
     ) -> Self {
+        swarmlet_primitives::drill::set(identities.identity().drill());
         let volatile = Arc::new(VolatileState::default());
         let dialer = Dialer::new(identities.clone());
         let sessions = Sessions::default();

@@ -91,6 +91,12 @@ impl RunStep {
 
     /// Starts the container that has the task's networks and ports.
     pub(super) async fn start(&self, task: Task) -> Result<Container, RuntimeError> {
+        if swarmlet_primitives::drill::current().is_some()
+            && self.runtime.kind() == RuntimeKind::Process
+        {
+            let reason = "a drill cannot isolate plain processes: use a host with Docker";
+            return Err(RuntimeError::Rejected(reason.to_owned()));
+        }
         self.wait_for_balancer().await;
         let task = self.connectable(task).await?;
         plain_files::write(&self.scope, &self.id, self.files_of(&self.id))?;

@@ -32,7 +32,7 @@ pub(crate) async fn run(command: ClusterCommand, client: &Client) -> Result<()> 
         let (found, spec) = client.cluster().await?;
         let created = Timestamp(found.created_at_ms);
         let backups = backup_schedule::inspect(client).await?.map(|it| it.0);
-        let shown = serde_json::json!({"ID": found.id, "Version": found.version, "CreatedAt": created, "Spec": spec, "Backups": backups});
+        let shown = serde_json::json!({"ID": found.id, "Version": found.version, "CreatedAt": created, "Drill": found.is_drill, "Spec": spec, "Backups": backups});
         return Ok(print(&format!("{shown:#}\n"))?);
     };
     anyhow::ensure!(

@@ -45,6 +45,12 @@ impl Node {
             .spec
             .aws
             .as_ref()
+            .filter(|_| {
+                !options
+                    .origin
+                    .as_ref()
+                    .is_some_and(|origin| origin.backup.is_drill)
+            })
             .map(|aws| aws.name.parse())
             .transpose()
             .map_err(anyhow::Error::msg::<String>)?;

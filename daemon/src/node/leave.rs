@@ -69,8 +69,11 @@ impl Node {
         )
     }
 
-    /// The local volumes of the node's tasks.
+    /// The local volumes of the node's tasks that stay on the host.
     pub(crate) async fn volumes(&self) -> Vec<String> {
+        if self.identities.identity().drill().is_some() {
+            return Vec::new();
+        }
         Vec::from_iter(self.agent.volumes().await)
     }
 
@@ -95,6 +98,7 @@ impl Node {
         crate::earlier_node::stop_balancers(layout).await;
         self.stop_manager().await;
         layout.wipe()?;
+        swarmlet_primitives::drill::set(None);
         tracing::info!("left the swarm");
         tasks.context("the node left the swarm, but cleanup did not finish")
     }

@@ -65,6 +65,9 @@ async fn lead(raft: &Raft, volatile: &Arc<VolatileState>) {
             busy.remove(&ended.map_or_else(|panic| panic.id(), |(id, ())| id));
         }
         let (state, now) = (raft.state(), raft.now());
+        if state.is_drill() {
+            continue;
+        }
         let Some(account) = state.acme_account() else {
             write(raft, first_account(&state)).await;
             continue;

@@ -53,12 +53,18 @@ pub(crate) struct Subject<'a> {
 
 /// Creates the root certificate of a new cluster.
 pub(crate) fn new_root(cluster: &ClusterId, now: OffsetDateTime) -> Result<RootCa, CaError> {
+    named_root("swarmlet-ca", cluster, now)
+}
+
+pub(crate) fn named_root(
+    name: &str,
+    cluster: &ClusterId,
+    now: OffsetDateTime,
+) -> Result<RootCa, CaError> {
     let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(CaError::Root)?;
     let mut params = CertificateParams::default();
     params.distinguished_name = DistinguishedName::new();
-    params
-        .distinguished_name
-        .push(DnType::CommonName, "swarmlet-ca");
+    params.distinguished_name.push(DnType::CommonName, name);
     params
         .distinguished_name
         .push(DnType::OrganizationName, cluster.as_str());

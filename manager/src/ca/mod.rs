@@ -13,5 +13,5 @@ mod service;
 pub(crate) mod tests;
 
 pub use authority::CaError;
-pub(crate) use authority::{Subject, new_root, sign};
+pub(crate) use authority::{Subject, named_root, new_root, sign};
 pub(crate) use service::CaService;

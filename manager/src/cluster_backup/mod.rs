@@ -28,14 +28,17 @@
 //! | a new host stops before its node record is written | it is in no cluster, and the command can be repeated |
 //! | a new host stops later | it restarts as a manager; the state lists the volumes that are still missing |
 //! | the backup of a volume cannot be restored | its tasks wait; the leader reports it and tries again |
+//! | a manager of the old cluster still runs | refused, unless it is a drill: see `predecessor.rs` |
 //! | a manager of the old cluster comes back | it is refused as after `init --force-new-cluster` |
 
 mod open;
+mod predecessor;
 mod relay;
 mod rotation;
 mod sealed;
 
 pub use open::{Backup, BackupSource};
+pub(crate) use predecessor::drill_credentials;
 pub(crate) use relay::{Relay, RestoresService};
 pub(crate) use rotation::repair_parameter;
 pub(crate) use sealed::{key, write};

@@ -43,6 +43,8 @@ pub struct Backup {
     pub(crate) volumes: BTreeMap<String, Timestamp>,
     /// By volume: a backup that only a user can restore or choose, with the command.
     pub manual: BTreeMap<String, String>,
+    /// Whether a new host restores it as a [drill](swarmlet_core::drill). The backup of a drill gives nothing else.
+    pub is_drill: bool,
 }
 
 /// Why a backup cannot be opened.
@@ -115,6 +117,8 @@ impl Backup {
                     backup.prefix = Some(given);
                     // A running cluster keeps the data of its volumes.
                     if own.is_none() {
+                        let mut sets = sets.clone();
+                        backup_sets::writers::hide_foreign(&backup.state, &mut sets, &set.location);
                         backup.add_volumes(&sets, &set.cluster, &store, key).await?;
                     }
                     return Ok(backup);
@@ -233,6 +237,7 @@ impl Backup {
         let age = header.time.duration_since(SystemTime::UNIX_EPOCH);
         let time_ms = age.map_or(0, |age| age.as_millis());
         Ok(Self {
+            is_drill: state.is_drill(),
             state: super::sealed::with_newest_key(state, key),
             time: Timestamp(u64::try_from(time_ms).unwrap_or(u64::MAX)),
             set: None,

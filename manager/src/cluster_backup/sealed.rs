@@ -44,7 +44,7 @@ pub(super) fn with_newest_key(state: State, given: &Key) -> State {
 }
 
 /// Changing this function would lock every cluster out of its backups.
-fn derive(root_key: &[u8]) -> Key {
+pub(super) fn derive(root_key: &[u8]) -> Key {
     let root = hmac::Key::new(hmac::HMAC_SHA256, root_key);
     let secret = hmac::sign(&root, b"swarmlet backup key");
     // age accepts a given secret only as text.

@@ -152,7 +152,8 @@ pub(super) fn warnings(state: &State, spec: &ServiceSpec) -> Result<Vec<String>,
 /// Refuses a deployment with a role that has lost its trust, even if it replaces no task. A slow STS does not delay it.
 pub(super) async fn confirm_roles(state: &State, spec: &ServiceSpec) -> Result<(), Status> {
     let session = aws_roles::session(&spec.name, "check");
-    for role in BTreeSet::from_iter(spec.task.aws_roles().map(|(_, role)| role)) {
+    let roles = spec.task.aws_roles().filter(|_| !state.is_drill());
+    for role in BTreeSet::from_iter(roles.map(|(_, role)| role)) {
         if let Ok(Err(error)) =
             timeout(CONFIRM_WITHIN, aws::roles::assume(state, role, &session)).await
             && error.code() == Code::FailedPrecondition
@@ -175,7 +176,7 @@ pub(super) async fn try_roles(
         .task
         .aws_roles()
         .map(|(_, role)| role)
-        .filter(is_new)
+        .filter(|role| is_new(role) && !state.is_drill())
         .collect();
     for role in roles {
         let assumed = aws::in_time(

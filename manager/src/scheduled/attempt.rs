@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use swarmlet_aws::store::{Store, StoreError};
 use swarmlet_core::backup_schedule::{planned, renews_cluster};
+use swarmlet_core::backup_sets::writers::Writer;
 use swarmlet_core::backup_sets::{self, BackupSet, Item};
 use swarmlet_core::model::{BackupSchedule, ClusterId, GoodBackup, Location, Timestamp};
 use swarmlet_core::state::State;
@@ -30,7 +31,7 @@ pub(super) struct Attempt<'a> {
     pub(super) mount: Option<String>,
 }
 
-/// How an attempt ended. Without a success and a failure, a user's backup has the set's name.
+/// How an attempt ended. Without a success and a failure, a user or another cluster has taken the set's name.
 #[derive(Default)]
 pub(super) struct Outcome {
     pub(super) good: Option<GoodBackup>,
@@ -54,18 +55,22 @@ impl Attempt<'_> {
     async fn complete(&mut self, outcome: &mut Outcome) -> Result<(), Failure> {
         self.mount = destination::check(self.raft, &self.store).await?;
         let own = self.schedule.destination.join(self.cluster.as_str());
-        let earlier = self.store.sets(&own).await?;
+        super::writers::let_predecessor_begin(self.writer()).await;
+        let earlier = self.sets(&own).await?;
         let known = earlier.iter().find(|set| set.time == self.set);
         if known.is_some_and(|set| !set.is_scheduled()) {
             return Ok(());
         }
         // A restored cluster finds the set open from which it came. That set must stay as it is.
         if !known.is_some_and(BackupSet::is_complete) {
+            if !self.writer().may_write(self.set, known) {
+                return Ok(());
+            }
             self.begin().await?;
             outcome.failures = self.volumes(known, &earlier).await;
             self.close(known, outcome).await?;
         }
-        let (sets, is_good) = (self.store.sets(&own).await?, outcome.failures.is_empty());
+        let (sets, is_good) = (self.sets(&own).await?, outcome.failures.is_empty());
         let set = sets
             .iter()
             .find(|set| set.time == self.set && set.is_scheduled() && set.is_complete() == is_good);
@@ -89,8 +94,18 @@ impl Attempt<'_> {
         sets: &[BackupSet],
         outcome: &mut Outcome,
     ) -> Result<(), Failure> {
+        let (state, mut sets) = (self.raft.state(), sets.to_vec());
+        let schedule = state.backup_schedule().unwrap_or(self.schedule);
+        self.writer()
+            .spare_inherited(&mut sets, schedule, self.raft.now());
         let removals = |unverified: &BTreeSet<String>| {
-            backup_sets::removals(sets, self.cluster, self.set, self.schedule.keep, unverified)
+            backup_sets::removals(
+                &sets,
+                self.cluster,
+                self.set,
+                self.schedule.keep,
+                unverified,
+            )
         };
         // The last backup of a missing volume may be one that has failed its verification.
         let marked = planned(&self.raft.state()).into_keys();
@@ -140,6 +155,17 @@ impl Attempt<'_> {
         Ok(())
     }
 
+    fn writer(&self) -> Writer {
+        Writer::of(&self.raft.state())
+    }
+
+    /// The sets in the cluster's folder. Those of another writer do not count as scheduled.
+    async fn sets(&self, folder: &Location) -> Result<Vec<BackupSet>, StoreError> {
+        let mut sets = self.store.sets(folder).await?;
+        self.writer().disown_foreign(&mut sets);
+        Ok(sets)
+    }
+
     /// A set may take hours, and a mount can go meanwhile.
     pub(super) async fn check_mount(&self) -> Result<(), Failure> {
         match (&self.mount, destination::mounts(&self.location()).await) {
@@ -153,6 +179,9 @@ impl Attempt<'_> {
     /// Also shows that the destination works, before any task stops.
     async fn begin(&self) -> Result<(), StoreError> {
         self.store.discard_unfinished(&self.location()).await?;
+        if self.writer().is_recovered() {
+            self.mark(&Item::Writer(self.writer().0), b"").await?;
+        }
         self.mark(&Item::Marker, backup_sets::MARKER).await
     }
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use swarmlet_aws::store::Store;
 use swarmlet_core::backup_schedule::{Mounts, Observation, due};
+use swarmlet_core::backup_sets::writers::Writer;
 use swarmlet_core::model::{BackupSchedule, Location, Node};
 use swarmlet_core::state::State;
 use tokio::fs;
@@ -72,13 +73,21 @@ pub(super) async fn check(raft: &Raft, store: &Store) -> Result<Option<String>, 
     let Some(schedule) = state.backup_schedule() else {
         return Ok(None);
     };
-    let found = look(raft, &state, store, &schedule.destination).await?;
+    let mut found = look(raft, &state, store, &schedule.destination).await?;
+    let other_writer_until = match schedule.gone_mount(&found) {
+        Some(_) => None,
+        None => {
+            super::writers::exchange_signs(store, &state, schedule, &found.sets, raft.now()).await?
+        }
+    };
+    Writer::of(&state).disown_foreign(&mut found.sets);
     let record = |mut known: Option<BackupSchedule>| {
         let is_same = |known: &&mut BackupSchedule| {
             known.destination == schedule.destination && known.last_good == schedule.last_good
         };
         if let Some(known) = known.as_mut().filter(is_same) {
             known.observe(&state, &found, raft.now());
+            known.note_other_writer(other_writer_until);
         }
         Ok(known)
     };

@@ -6,6 +6,7 @@ mod record;
 mod removal;
 mod service;
 mod volumes;
+mod writers;
 
 use std::time::Duration;
 
@@ -55,7 +56,7 @@ pub(crate) async fn run(
                 return;
             }
             let (state, now) = (raft.state(), raft.now());
-            if !leads(&raft) || state.backup_schedule().is_none() {
+            if !leads(&raft) || state.writable_schedule().is_none() {
                 checked = None;
                 continue;
             }

@@ -139,6 +139,11 @@ impl BackupSchedules for ScheduleService {
         _: Request<v1::RequestBackupRequest>,
     ) -> Result<Response<v1::RequestBackupResponse>, Status> {
         let state = self.state().await?;
+        if state.is_drill() {
+            return Err(Status::failed_precondition(
+                "this cluster is a drill, which makes no backups: run the command in the real cluster",
+            ));
+        }
         if backup_schedule::is_paused(&state, self.0.now()) {
             return Err(Status::failed_precondition(
                 "volumes are still being restored from a backup: try again when `swarmlet volume ls` shows them on \

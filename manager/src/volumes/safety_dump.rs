@@ -40,7 +40,7 @@ impl Volumes {
     /// loss during the load would leave no good copy.
     pub(super) fn safety_place(&self, state: &State, name: &str) -> String {
         let file = format!("{name}-before-{}.backup", time_name(self.raft.now()));
-        match state.backup_schedule().zip(state.cluster()) {
+        match state.writable_schedule().zip(state.cluster()) {
             Some((schedule, cluster)) => schedule
                 .destination
                 .join(&format!("{}/replaced/{file}", cluster.id))
@@ -51,7 +51,7 @@ impl Volumes {
 
     /// Tries the destination while the database still serves.
     pub(super) async fn check_safety_place(&self, state: &State, place: &str) -> Result<()> {
-        if state.backup_schedule().is_none() {
+        if state.writable_schedule().is_none() {
             return Ok(());
         }
         self.note(format!("testing {place}"));
@@ -91,7 +91,7 @@ impl Volumes {
     ) -> Result<()> {
         let (key, stall) = ((self.key)(state)?, VolumeBackup::STALL);
         watch.is_waiting.store(true, Relaxed);
-        if state.backup_schedule().is_some() {
+        if state.writable_schedule().is_some() {
             let (store, location) = (
                 Store::from_environment(),
                 place.parse::<Location>().map_err(failed)?,

@@ -115,7 +115,9 @@ impl Volumes {
         prefix: &Location,
         name: &str,
     ) -> Result<History> {
-        self.history_in(&store.sets(prefix).await?, prefix, name)
+        let mut sets = store.sets(prefix).await?;
+        backup_sets::writers::hide_foreign(&self.raft.state(), &mut sets, prefix);
+        self.history_in(&sets, prefix, name)
     }
 
     fn history_in(&self, sets: &[BackupSet], prefix: &Location, name: &str) -> Result<History> {
@@ -139,11 +141,14 @@ impl Volumes {
         prefix: &Location,
         asked: &v1::RestoreVolumeRequest,
     ) -> Result<(Saved, Vec<String>)> {
-        let (name, sets) = (
+        let (name, mut sets) = (
             asked.from.as_ref().unwrap_or(&asked.name),
             store.sets(prefix).await?,
         );
         let state = self.raft.state();
+        if asked.set.is_none() {
+            backup_sets::writers::hide_foreign(&state, &mut sets, prefix);
+        }
         let has_wal = swarmlet_core::wal::status(&state, name)
             .is_some_and(|status| !status.ranges.is_empty());
         match check_stored(&sets, prefix, &backup_name(&state, name), asked) {

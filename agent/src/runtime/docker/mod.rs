@@ -15,6 +15,7 @@ mod covering;
 mod create;
 mod creations;
 mod directories;
+mod drill;
 mod durability;
 mod engine_resolver;
 mod events;

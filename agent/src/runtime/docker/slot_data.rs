@@ -435,7 +435,7 @@ impl DockerRuntime {
             .map_or(0, |bytes| u128::from_le_bytes(*bytes));
         let labels = BTreeMap::from([(LEFT_BY.to_owned(), writer.stack.clone())]);
         let volume = self
-            .create_if_missing(&name, &labels, &format!("{number:032x}"))
+            .create_if_missing(&name, &labels, &super::drill::identity(number))
             .await?;
         let Some(data) = volume.directory else {
             return self.remove_unused(&name).await.map(|()| None);

@@ -105,6 +105,7 @@ impl DockerRuntime {
         ports: &[TaskPort],
         main: Option<&Container>,
     ) -> Result<Creation, RuntimeError> {
+        let task = &*super::drill::confined(scope, task, main).await?;
         self.wait_for_earlier_nodes(scope, task).await?;
         self.wait_for_docker_swarm(scope, task).await?;
         self.provide_data(scope, task).await?;

@@ -27,7 +27,7 @@ use ring::rand::{SecureRandom, SystemRandom};
 use rustix::fs::{AtFlags, CWD, StatxFlags};
 use swarmlet_core::model::{MountKind, ReportedVolume, Task, VolumeDriver};
 
-use super::{Answer, CALL_DEADLINE, DockerRuntime, label, slot_data, slot_moves};
+use super::{Answer, CALL_DEADLINE, DockerRuntime, drill, label, slot_data, slot_moves};
 use crate::runtime::placeholder::expand_mount;
 use crate::runtime::volume::{HostVolume, HostVolumes, check_own_files, read_stamp};
 use crate::runtime::{RuntimeError, Scope};
@@ -45,7 +45,14 @@ impl DockerRuntime {
         found.retain(|volume| !is_anonymous(&volume.name));
         found.sort_by(|one, other| one.name.cmp(&other.name));
         Ok(HostVolumes {
-            volumes: off_thread(move || found.into_iter().map(describe).collect()).await?,
+            volumes: off_thread(move || {
+                found
+                    .into_iter()
+                    .map(describe)
+                    .filter(drill::is_usable)
+                    .collect()
+            })
+            .await?,
             is_partial: answer.warnings.is_some_and(|all| !all.is_empty()),
         })
     }
@@ -84,7 +91,9 @@ impl DockerRuntime {
             .call(CALL_DEADLINE, client.inspect_volume(checked(name)?))
             .await?
         {
-            Answer::Value(found) => off_thread(move || Some(describe(found))).await,
+            Answer::Value(found) => {
+                off_thread(move || drill::usable(describe(found)).map(Some)).await?
+            }
             Answer::Error(404, _) => Ok(None),
             Answer::Error(_, message) => Err(RuntimeError::Refused(message)),
         }
@@ -126,7 +135,7 @@ impl DockerRuntime {
             .call(CALL_DEADLINE, client.create_volume(request))
             .await?
         {
-            Answer::Value(found) => off_thread(move || describe(found)).await,
+            Answer::Value(found) => off_thread(move || drill::usable(describe(found))).await?,
             Answer::Error(400, message) => Err(RuntimeError::Rejected(message)),
             Answer::Error(_, message) => Err(RuntimeError::Refused(message)),
         }
@@ -276,7 +285,7 @@ pub(super) fn fresh_identity() -> Result<String, RuntimeError> {
     let mut bytes = [0; 16];
     let filled = SystemRandom::new().fill(&mut bytes);
     filled.map_err(|_| RuntimeError::Refused("the system has no random numbers".to_owned()))?;
-    Ok(format!("{:032x}", u128::from_le_bytes(bytes)))
+    Ok(drill::identity(u128::from_le_bytes(bytes)))
 }
 
 /// A disk that hangs must not stop the agent.

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use swarmlet_archive::sealed;
 use swarmlet_aws::store::Store;
+use swarmlet_core::backup_sets::writers;
 use swarmlet_core::model::{Location, Volume, WalCursor, WalProblem, WalStatus};
 use swarmlet_core::operations::members::backup_record;
 use swarmlet_core::wal::{
@@ -15,6 +16,7 @@ use swarmlet_core::wal::{
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 
+use super::claims::Claimed;
 use super::objects::Archives;
 use super::scripts::Container;
 use crate::volumes::node::blame;
@@ -33,6 +35,7 @@ pub(super) struct Archiver {
     status: Mutex<WalStatus>,
     /// Asks for a check now.
     pub(super) hurry: Notify,
+    claimed: Claimed,
 }
 
 /// The last bytes of a piece that are no padding.
@@ -63,19 +66,15 @@ pub(super) async fn run(volumes: Volumes, name: String, prefix: Location) {
         },
         volumes,
         hurry: Notify::new(),
+        claimed: Claimed::default(),
     };
+    let is_alone = writers::is_alone(&state, archiver.volumes.raft.now());
     drop(state);
-    // These are leftovers of earlier leaders. They cost only space, so they delay no piece for long.
-    drop(
-        timeout(
-            wal::CHECK_SOON,
-            archiver
-                .archives
-                .store
-                .discard_unfinished(&archiver.archives.folder()),
-        )
-        .await,
-    );
+    if is_alone {
+        // These are leftovers of earlier leaders. They cost only space, so they delay no piece for long.
+        let (store, folder) = (&archiver.archives.store, archiver.archives.folder());
+        drop(timeout(wal::CHECK_SOON, store.discard_unfinished(&folder)).await);
+    }
     tokio::join!(
         archiver.follow_wal(),
         archiver.keep_bases(),
@@ -154,6 +153,7 @@ impl Archiver {
             if wal::is_overwritten(&state, name, archive) {
                 continue;
             }
+            self.claimed.begun(&state, &self.archives, archive).await?;
             let transfers = match probe.transfers(archive, &cursor) {
                 Ok(_) if archive.data != data => Err(Discontinuity::OtherDatabase),
                 planned => planned,
@@ -171,6 +171,9 @@ impl Archiver {
                 .cursor()
                 .is_some_and(|(_, cursor)| cursor.position == probe.flushed)
             {
+                self.claimed
+                    .continued(&state, &self.archives, archive)
+                    .await?;
                 self.status().caught_up_at = began;
                 return Ok(());
             }

@@ -51,7 +51,7 @@ impl Archiver {
                 schedule.failures,
             ));
             if listed != occasion || Instant::now() >= list_at {
-                let Ok(catalog) = self.archives.catalog().await else {
+                let Ok(catalog) = self.archives.catalog(&self.volumes.raft.state()).await else {
                     continue;
                 };
                 (listed, newest) = (occasion, catalog.newest_base(&cursor));

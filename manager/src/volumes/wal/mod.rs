@@ -4,6 +4,7 @@
 
 mod archiver;
 mod bases;
+mod claims;
 mod objects;
 mod replay;
 mod restore;
@@ -19,6 +20,7 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use swarmlet_aws::store::Store;
 use swarmlet_core::backup_schedule::command;
 use swarmlet_core::backup_sets::Entry;
+use swarmlet_core::backup_sets::writers::Writer;
 use swarmlet_core::model::{BackupSchedule, Location};
 use swarmlet_core::wal::{self, Catalog, Object};
 use swarmlet_proto::beat;
@@ -92,7 +94,15 @@ impl Volumes {
             let folder = all.join(name);
             let entries: Vec<Entry> = store.list(&folder).await?;
             let mut catalog = Catalog::new(entries);
-            let expired = catalog.expired(wal::horizon(schedule, self.raft.now()));
+            let writers =
+                claims::hide_foreign(store, &state, &schedule.destination, name, &mut catalog)
+                    .await?;
+            let mut own = catalog.last_writes();
+            own.retain(|archive, written| {
+                writers.may_expire(Writer::of(&state), name, *archive, *written)
+            });
+            let mut expired = catalog.expired(wal::horizon(schedule, self.raft.now()));
+            expired.retain(|(archive, _)| own.contains_key(archive));
             let (markers, others) = expired
                 .iter()
                 .partition(|(_, object)| matches!(object, Object::Marker(_)));

@@ -7,6 +7,7 @@ use std::time::SystemTime;
 use swarmlet_archive::sealed::{self, Header, Key};
 use swarmlet_aws::store::{Blocking, Download, Store, StoreError};
 use swarmlet_core::model::Location;
+use swarmlet_core::state::State;
 use swarmlet_core::wal::{self, ArchiveId, Catalog, Object};
 
 use crate::volumes::{Result, VolumeError, failed};
@@ -48,8 +49,22 @@ impl Archives {
         self.folder().join(&archive.path(object))
     }
 
-    pub(super) async fn catalog(&self) -> Result<Catalog> {
-        Ok(Catalog::new(self.store.list(&self.folder()).await?))
+    pub(super) async fn catalog(&self, state: &State) -> Result<Catalog> {
+        let mut catalog = Catalog::new(self.store.list(&self.folder()).await?);
+        if state
+            .cluster()
+            .is_some_and(|own| own.id.as_str() == self.cluster)
+        {
+            super::claims::hide_foreign(
+                &self.store,
+                state,
+                &self.prefix,
+                &self.volume,
+                &mut catalog,
+            )
+            .await?;
+        }
+        Ok(catalog)
     }
 
     pub(super) fn header(

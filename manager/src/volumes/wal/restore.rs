@@ -263,13 +263,13 @@ impl Volumes {
             cluster: own.map(ToString::to_string).unwrap_or_default(),
             volume: name.to_owned(),
         };
-        let mut catalog = archives.catalog().await?;
+        let mut catalog = archives.catalog(&state).await?;
         if catalog.is_empty() {
             let sets = archives.store.sets(given).await?;
             let set = backup_sets::newest(given, &sets, &Item::Volume(name.to_owned()), own).ok();
             if let Some(set) = set.filter(|set| set.location != *given) {
                 (archives.prefix, archives.cluster) = (set.prefix(), set.cluster.clone());
-                catalog = archives.catalog().await?;
+                catalog = archives.catalog(&state).await?;
             }
         }
         let is_noted = own.is_some_and(|own| own.as_str() == archives.cluster)
