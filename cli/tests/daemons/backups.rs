@@ -271,6 +271,44 @@ pub(crate) fn destroy(cluster: &Cluster, node: usize) {
 }
 
 #[test]
+fn slow_a_restore_is_refused_until_the_last_manager_is_gone() {
+    let (cluster, dir) = (Cluster::new(3), tempfile::tempdir().unwrap());
+    let [file, key] = ["backup", "key"].map(|name| dir.path().join(name).display().to_string());
+    cluster.init(0);
+    cluster.join(1, "worker");
+    cluster.ok(0, &["cluster", "backup", &file]);
+    fs::write(&key, cluster.typed("cluster backup-key")).unwrap();
+    let worker = cluster.typed("node ls --quiet --filter role=worker");
+    cluster.ok(0, &["node", "promote", worker.trim()]);
+    wait_until("a second manager", || {
+        let listed = cluster.run(1, &words("node ls"));
+        listed
+            .stdout
+            .contains("Reachable")
+            .then_some(())
+            .ok_or(format!("{listed:?}"))
+    });
+    // The backup has this manager as a worker, and it has no quorum.
+    destroy(&cluster, 0);
+    let line = format!("cluster restore --yes --key-file {key} {file}");
+    let refused = cluster.fails(2, 1, &words(&line));
+    assert!(
+        refused.contains("--drill") && refused.contains(&cluster.address(1).to_string()),
+        "{refused}"
+    );
+    assert!(!cluster.data(2).join("node.json").exists());
+
+    // Another cluster and a drill have the old addresses.
+    destroy(&cluster, 1);
+    cluster.init(0);
+    cluster.ok(1, &words(&format!("{line} --drill")));
+    cluster.ok(1, &["cluster", "backup", &format!("{file}.drill")]);
+    let refused = cluster.fails(2, 1, &words(&format!("{line}.drill")));
+    assert!(refused.contains("backup of a drill"), "{refused}");
+    cluster.ok(2, &words(&line));
+}
+
+#[test]
 fn a_new_host_continues_the_cluster_and_a_remaining_worker_routes_as_in_the_backup() {
     let (cluster, dir) = (Cluster::new(3), tempfile::tempdir().unwrap());
     let file = dir.path().join("prod.backup").display().to_string();

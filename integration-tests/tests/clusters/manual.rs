@@ -213,6 +213,7 @@ const PAGES: &[(&str, Example)] = &[
         DoesNotRun("needs its own hosts: `workflow` runs all of it"),
     ),
     ("docs/concepts.md", NO_EXAMPLE),
+    ("docs/reference/drills.md", NO_EXAMPLE),
     ("docs/comparison.md", NO_EXAMPLE),
     ("docs/reference/aws.md", NO_EXAMPLE),
     ("docs/reference/backups.md", NO_EXAMPLE),

@@ -5,6 +5,7 @@ mod client;
 mod continuous;
 mod damaged_files;
 mod doubts;
+mod drills;
 mod emergencies;
 mod failures;
 mod loads;

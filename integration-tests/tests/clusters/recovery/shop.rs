@@ -67,7 +67,7 @@ secrets:
 const FORGET_IMAGE: &str = "docker images | awk '/stored-web|swarmlet/ { print $3 }' | sort -u | xargs -r docker rmi --force";
 
 pub(super) struct Shop {
-    aws: FakeAws,
+    pub(super) aws: FakeAws,
     instances: Vec<String>,
     /// Further variables for each line.
     pub(super) variables: String,
