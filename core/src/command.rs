@@ -96,6 +96,16 @@ pub enum Command {
         /// The volume's name.
         volume: String,
     },
+    /// Runs the [migrations](crate::scheduler::repeated_steps) of a service again, for a database that was restored.
+    RepeatSteps {
+        /// The service with steps, or the migration service.
+        id: ServiceId,
+    },
+    /// Records that the restored database of a service has its migrations.
+    EndRepeat {
+        /// The service with steps, or the migration service.
+        id: ServiceId,
+    },
     /// Records the newest backup of a volume.
     NoteBackup(Box<BackupNote>),
     /// Records which manager leads.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use swarmlet_core::model::{InvalidAvailability, InvalidLocation, Location};
 use swarmlet_core::operations::members::MemberVolumes;
-use swarmlet_core::restore::lost_volumes;
+use swarmlet_core::restore::{lost_volumes, newer_secrets};
 use swarmlet_manager::{Backup, BackupSource, Manager, RestoreMode, check_confirmed};
 use swarmlet_proto::token::ca_digest;
 use swarmlet_proto::v1::local_backups_server::{LocalBackups, LocalBackupsServer};
@@ -89,11 +89,7 @@ impl LocalBackups for BackupsService {
         &self,
         _: Request<v1::ListReturningRequest>,
     ) -> Result<Response<v1::ListReturningResponse>, Status> {
-        let manager = manager(&self.0).await?;
-        Ok(Response::new(v1::ListReturningResponse {
-            volumes: manager.returning(),
-            awaiting_hosts: manager.awaiting_hosts(),
-        }))
+        Ok(Response::new(manager(&self.0).await?.returning()))
     }
 }
 
@@ -239,6 +235,9 @@ fn describe(backup: &Backup) -> v1::RestoreClusterResponse {
             "load the dump of {time}{wal} into the empty service {service}{other}"
         ))
     }));
+    for (name, time) in &returning {
+        changes.extend(newer_secrets(state, name, *time));
+    }
     v1::RestoreClusterResponse {
         changes,
         is_new_host: true,

@@ -1,6 +1,5 @@
 //! What a daemon asks its manager about backups of the cluster. `cluster_backup/mod.rs` has the design.
 
-use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -229,16 +228,11 @@ impl Manager {
         Ok(())
     }
 
-    /// The volumes that still have to return from a backup set, each with the reason of its last failure.
+    /// How far a restore on a new host has got.
     #[must_use]
-    pub fn returning(&self) -> BTreeMap<String, String> {
-        self.inner.return_failures.pending(&self.state())
-    }
-
-    /// Those of them that only wait for further hosts, each with the number of hosts.
-    #[must_use]
-    pub fn awaiting_hosts(&self) -> BTreeMap<String, u32> {
-        crate::returning::Failures::awaiting_hosts(&self.state())
+    pub fn returning(&self) -> v1::ListReturningResponse {
+        let failures = &self.inner.return_failures;
+        failures.progress(&self.state(), self.raft().now())
     }
 
     fn relay(&self) -> Relay {

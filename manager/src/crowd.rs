@@ -33,6 +33,7 @@ pub(crate) fn crowd(count: u32) -> State {
         former_ports: None,
         prefers_start_first: false,
         has_slot_data: false,
+        step_repeat: None,
         is_retained: false,
         host_paths: Vec::new(),
         restored_volumes: Vec::new(),

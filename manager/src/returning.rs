@@ -1,4 +1,5 @@
 //! After a restore on a new host, the leader fetches the volumes from their backups. `core::restore` says which ones.
+//! It then repeats the migrations that they lack.
 //!
 //! The list is in the state, and the key follows from the state. Any later leader can therefore continue.
 
@@ -9,14 +10,17 @@ use std::time::Duration;
 
 use swarmlet_aws::store::Store;
 use swarmlet_core::command::Command;
-use swarmlet_core::model::{Location, LostVolume, Node, NodeId, NodeSpec, OperationKind};
+use swarmlet_core::model::{
+    Location, LostVolume, Node, NodeId, NodeSpec, OperationKind, Timestamp,
+};
 use swarmlet_core::operations::members::MemberVolumes;
 use swarmlet_core::operations::missing_hosts;
 use swarmlet_core::primary;
-use swarmlet_core::restore::{NextReturn, next_return};
+use swarmlet_core::restore::{NextReturn, next_return, stranded};
+use swarmlet_core::scheduler::repeated_steps::{self, NextRepeat};
 use swarmlet_core::state::State;
 use swarmlet_primitives::Backoff;
-use swarmlet_proto::beat;
+use swarmlet_proto::{beat, v1};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -42,6 +46,16 @@ pub(crate) struct Failures {
     by_volume: Arc<Mutex<BTreeMap<String, Failure>>>,
     /// The volume that is being fetched. It is pending until the state also says whether it lacks later writes.
     fetched: Arc<Mutex<Option<String>>>,
+    done: Arc<Mutex<Returned>>,
+}
+
+/// What this manager has done for a restore.
+#[derive(Default)]
+struct Returned {
+    /// The time of the data in each volume, by the name of its backups.
+    data_times: BTreeMap<String, Timestamp>,
+    /// The names of the services whose migrations have started again.
+    repeated: Vec<String>,
 }
 
 struct Failure {
@@ -70,8 +84,35 @@ pub(crate) struct Fetcher {
 }
 
 impl Failures {
+    /// What the restore still waits for, and what it cannot bring back.
+    pub(crate) fn progress(&self, state: &State, now: Timestamp) -> v1::ListReturningResponse {
+        let (stranded, done) = (stranded(state), self.done());
+        let mut progress = v1::ListReturningResponse {
+            volumes: self.pending(state),
+            awaiting_hosts: Self::awaiting_hosts(state),
+            missing: stranded.missing,
+            unsaved: stranded.unsaved,
+            may_return: stranded.may_return,
+            repeated_steps: done.repeated.clone(),
+            ..Default::default()
+        };
+        for (service, next) in repeated_steps::next(state, &done.data_times, now) {
+            let name = service.spec.name.clone();
+            match next {
+                NextRepeat::Propose(_) => progress.awaited_steps.insert(name, String::new()),
+                NextRepeat::Wait(reason) => progress.awaited_steps.insert(name, reason),
+                NextRepeat::Fail(reason) => progress.failed_steps.insert(name, reason),
+            };
+        }
+        progress
+    }
+
+    fn done(&self) -> MutexGuard<'_, Returned> {
+        self.done.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// The volumes that still have to return, each with the reason of its last failure, or an empty text.
-    pub(crate) fn pending(&self, state: &State) -> BTreeMap<String, String> {
+    fn pending(&self, state: &State) -> BTreeMap<String, String> {
         let (failures, cluster) = (self.current(state), state.cluster());
         let returning = cluster.and_then(|cluster| cluster.returning.as_ref());
         let volumes = returning.into_iter().flat_map(|it| &it.volumes);
@@ -92,7 +133,7 @@ impl Failures {
     }
 
     /// The pending volumes that only wait for further hosts, with the number of those.
-    pub(crate) fn awaiting_hosts(state: &State) -> BTreeMap<String, u32> {
+    fn awaiting_hosts(state: &State) -> BTreeMap<String, u32> {
         let returning = state
             .cluster()
             .and_then(|cluster| cluster.returning.as_ref());
@@ -194,6 +235,7 @@ impl Fetcher {
                     leads_since = Instant::now();
                 } else if leads_since.elapsed() >= RECONNECT_WITHIN {
                     self.step().await;
+                    self.repeat_steps().await;
                 }
             }
         };
@@ -242,6 +284,32 @@ impl Fetcher {
         }
     }
 
+    async fn repeat_steps(&self) {
+        let (state, now) = (self.raft.state(), self.raft.now());
+        let data_times = self.failures.done().data_times.clone();
+        let due = Vec::from_iter(repeated_steps::next(&state, &data_times, now));
+        for (service, next) in due {
+            let NextRepeat::Propose(command) = next else {
+                continue;
+            };
+            let (name, repeats) = (
+                &service.spec.name,
+                matches!(command, Command::RepeatSteps { .. }),
+            );
+            match propose::one(&self.raft, command).await {
+                Ok(_) if repeats => {
+                    tracing::warn!(
+                        service = name,
+                        "repeating the migrations, which the restored database lacks"
+                    );
+                    self.failures.done().repeated.push(name.clone());
+                }
+                Ok(_) => {}
+                Err(refused) => tracing::debug!(?refused, "cannot decide about migrations yet"),
+            }
+        }
+    }
+
     async fn report(&self, state: &State, lost: &LostVolume, result: Result<(), String>) {
         if let Err(reason) = result {
             let what = format!("volume {}", lost.name);
@@ -280,9 +348,7 @@ impl Fetcher {
             .history(&store, &prefix, &lost.name)
             .await
             .map_err(text)?;
-        let saved = history
-            .of_present_data()
-            .ok_or("the backup of the volume's current data no longer exists")?;
+        let saved = history.of_present_data();
         let request = VolumeRestore {
             is_automatic: true,
             ..VolumeRestore::of(&lost.name)
@@ -301,11 +367,15 @@ impl Fetcher {
         let restored = async {
             match self
                 .volumes
-                .restore_latest(&lost.name, (&prefix, &key), Some(saved), restore)
+                .restore_latest(&lost.name, (&prefix, &key), saved, restore)
                 .await?
             {
                 Latest::Restored(done) => Ok(done),
                 Latest::Dump(reasons) => {
+                    let saved = saved.ok_or_else(|| {
+                        let gone = "the backup of the volume's current data no longer exists";
+                        VolumeError::Failed(reasons.first().map_or(gone, String::as_str).to_owned())
+                    })?;
                     let mut done =
                         restore(open_stored(&store, &saved.location, &key).await?).await?;
                     self.volumes
@@ -319,6 +389,8 @@ impl Fetcher {
             Err(_) if is_obsolete.load(Relaxed) => return Ok(()),
             done => done.map_err(text)?,
         };
+        let data_time = done.data_at.map(|time| (lost.name.clone(), time));
+        self.failures.done().data_times.extend(data_time);
         tracing::warn!("{}", done.summary);
         for warning in done.warnings {
             tracing::warn!(volume = lost.name, "{warning}");

@@ -4,7 +4,7 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{Read, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use swarmlet_archive::sealed::Subject;
@@ -25,6 +25,9 @@ pub(crate) const DEADLINE: Duration = Duration::from_secs(900);
 
 /// The first backup to a bucket has all layers.
 const BUCKET_DEADLINE: Duration = Duration::from_secs(6 * 3600);
+
+/// A database may need minutes to start, and a step has ten by default.
+const MIGRATIONS_DEADLINE: Duration = Duration::from_secs(900);
 
 /// Interval between two questions about the volumes that return.
 pub(super) const POLL: Duration = Duration::from_millis(500);
@@ -218,11 +221,59 @@ pub(crate) async fn restore(
     }
     backup_images::wait_for_return(client).await?;
     wait_for_volumes(answer.volumes, client).await?;
+    wait_for_migrations(answer.host.is_some(), client).await?;
     check_latest(began, client).await?;
     if answer.host.is_none() {
         guards::wait_for_nodes(v1::GuardScope::default(), &WaitFlags::default(), client).await?;
     }
     Ok(())
+}
+
+/// Waits until the restored databases have their migrations, and fails if services lack data.
+async fn wait_for_migrations(is_new_host: bool, client: &Client) -> Result<()> {
+    let list = async || call(client.backups().list_returning(v1::ListReturningRequest {})).await;
+    let _wait = Wait::open("the migrations, which continue if you interrupt this command");
+    let (began, mut has_waited) = (Instant::now(), is_new_host);
+    loop {
+        let progress = repeat(&list).await?;
+        let awaited = progress.awaited_steps.iter();
+        let awaited = awaited.map(|(name, why)| format!("service {name} waits: {why}"));
+        let mut errors = Vec::from_iter(
+            progress
+                .missing
+                .iter()
+                .chain(progress.failed_steps.values())
+                .cloned(),
+        );
+        let is_over = progress.awaited_steps.is_empty()
+            || !progress.awaiting_hosts.is_empty()
+            || !errors.is_empty();
+        let is_late = began.elapsed() > MIGRATIONS_DEADLINE;
+        if !is_late && (progress.may_return || !is_over) {
+            has_waited = true;
+            tokio::time::sleep(POLL).await;
+            continue;
+        }
+        for name in progress.repeated_steps.iter().filter(|_| has_waited) {
+            if !progress.awaited_steps.contains_key(name)
+                && !progress.failed_steps.contains_key(name)
+            {
+                print(&format!(
+                    "Repeated the migrations of service {name}, because its database was older.\n"
+                ))?;
+            }
+        }
+        for text in &progress.unsaved {
+            eprintln!("WARNING: tasks wait, because {text}");
+        }
+        errors.extend(awaited.filter(|_| is_late));
+        ensure!(
+            errors.is_empty(),
+            "the cluster is restored, but some services cannot start:\n  {}",
+            errors.join("\n  ")
+        );
+        return Ok(());
+    }
 }
 
 /// Fails if a database has come back in an earlier state than its last one.
@@ -278,6 +329,7 @@ async fn wait_for_volumes(mut awaited: Vec<String>, client: &Client) -> Result<(
         let v1::ListReturningResponse {
             volumes: pending,
             awaiting_hosts,
+            ..
         } = repeat(&list).await?;
         if std::mem::take(&mut is_first) && !pending.is_empty() {
             awaited = pending.keys().cloned().collect();

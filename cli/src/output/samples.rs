@@ -103,6 +103,7 @@ pub(crate) fn service(number: u128, name: &str, replicas: u32) -> Service {
         former_ports: None,
         prefers_start_first: false,
         has_slot_data: false,
+        step_repeat: None,
         is_retained: false,
         host_paths: Vec::new(),
         restored_volumes: Vec::new(),

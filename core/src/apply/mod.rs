@@ -110,6 +110,8 @@ fn one(state: &mut State, change: Change, command: &Command) -> Outcome {
         Command::ReplaceBackupKey(key) => restore::replace_key(state, change, key),
         Command::Restore(restoration) => restore::restore(state, change, restoration),
         Command::NoteBackup(note) => Ok(volume::note_backup(state, change, note)),
+        Command::RepeatSteps { id } => restore::repeat_steps(state, change, id),
+        Command::EndRepeat { id } => restore::end_repeat(state, change, id),
         Command::EndReturn { volume } => restore::end_return(state, change, volume),
         Command::PutNotifier(new) => notifier::put(state, change, new),
         Command::Lead(leader) => cluster::lead(state, leader),

@@ -6,11 +6,11 @@ use super::service::PortCheck;
 use super::{Change, Outcome, Rejection, file, gate, image, network, service, update};
 use crate::changed::Changed;
 use crate::model::{
-    AcmeAccount, BackupKey, Certificate, FileId, FileKind, FileSpec, Restoration, ServiceSpec,
-    StackChange, StoredFile, Volume,
+    AcmeAccount, BackupKey, Certificate, FileId, FileKind, FileSpec, Restoration, ServiceId,
+    ServiceSpec, StackChange, StepRepeat, StoredFile, Volume,
 };
 use crate::rules::file::MAX_TOTAL_BYTES;
-use crate::rules::{RECOVERY, is_in_force};
+use crate::rules::{RECOVERY, is_in_force, work};
 use crate::state::State;
 
 /// Records that a user has seen the backup key. Only the first such command changes something.
@@ -57,6 +57,34 @@ pub(super) fn end_return(state: &mut State, change: Change, name: &str) -> Outco
     cluster.returning = (!returning.volumes.is_empty()).then_some(returning);
     cluster.version = change.index;
     Ok(vec![Changed::Cluster])
+}
+
+/// Begins a version with the same specification. Running tasks stay, because they are equal to it.
+pub(super) fn repeat_steps(state: &mut State, change: Change, id: &ServiceId) -> Outcome {
+    let is_work = work::is_one_time(state, service::find(state, id)?);
+    let service = state.service_mut(id).filter(|service| {
+        service.step_repeat == Some(StepRepeat::Undecided)
+            && !service.waiting
+            && service.gate.is_none()
+    });
+    let service = service.ok_or(Rejection::OutOfSequence)?;
+    service.step_repeat = Some(StepRepeat::Running);
+    service.waiting = !service.spec.pre_start.is_empty();
+    (service.version, service.spec_version) = (change.index, change.index);
+    let mut changed = vec![Changed::Service(id.clone())];
+    changed.extend(update::shut_down(state, change, id, |task| {
+        is_work && task.is_member() && !task.is_live()
+    })?);
+    Ok(changed)
+}
+
+pub(super) fn end_repeat(state: &mut State, change: Change, id: &ServiceId) -> Outcome {
+    let is_open = service::find(state, id)?.step_repeat.is_some();
+    let Some(service) = state.service_mut(id).filter(|_| is_open) else {
+        return Ok(Vec::new());
+    };
+    (service.step_repeat, service.version) = (None, change.index);
+    Ok(vec![Changed::Service(id.clone())])
 }
 
 /// Applies the staged changes to a copy of the state, and keeps the copy if its final form is valid.

@@ -50,6 +50,7 @@ pub(super) fn create(
         failed_requests: FailedRequests::default(),
         prefers_start_first: spec.suits_start_first() && rules::is_in_force(state, rules::GATES),
         has_slot_data: false,
+        step_repeat: None,
         id: id.clone(),
         version: change.index,
         created_at: change.at,

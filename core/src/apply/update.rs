@@ -229,7 +229,7 @@ fn change_spec(
 }
 
 /// Whether only the number of tasks changes.
-fn is_scaling(before: &ServiceSpec, after: &ServiceSpec) -> bool {
+pub(crate) fn is_scaling(before: &ServiceSpec, after: &ServiceSpec) -> bool {
     let scaled = ServiceSpec {
         mode: after.mode,
         autoscale: after.autoscale,
@@ -258,7 +258,7 @@ fn empty_slots(
 }
 
 /// Sets the desired state of the service's tasks that `which` selects to `Shutdown`.
-fn shut_down(
+pub(super) fn shut_down(
     state: &mut State,
     change: Change,
     id: &ServiceId,

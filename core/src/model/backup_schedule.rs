@@ -51,6 +51,26 @@ pub struct BackupSchedule {
     /// The continuous backups at this destination.
     #[serde(rename = "Continuous", skip_serializing_if = "Vec::is_empty")]
     pub wal: Vec<WalStatus>,
+    /// The uploads between two sets.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub latest_state: Option<LatestState>,
+}
+
+/// How the uploads of the [latest state](crate::latest_state) have ended.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct LatestState {
+    /// When the state at the destination was read.
+    pub saved_at: Option<Timestamp>,
+    /// Why a newer state cannot be stored; empty if it can.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub state_failure: String,
+    /// The same for new images.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub image_failure: String,
+    /// The latest state from which this cluster was restored on a new host; empty for any other beginning.
+    #[serde(skip)]
+    pub origin: String,
 }
 
 /// The mounts of a destination, and the backups that it no longer has.

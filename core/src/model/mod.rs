@@ -100,7 +100,8 @@ pub use backup_mark::{
     BACKUP_LABEL, BackupMethod, CONTINUOUS_MARK, Dump, LOAD_LABEL, NO_BACKUP_LABEL,
 };
 pub use backup_schedule::{
-    BackupFailure, BackupSchedule, BackupTime, DestinationState, GoodBackup, LostSet, MissingBackup,
+    BackupFailure, BackupSchedule, BackupTime, DestinationState, GoodBackup, LatestState, LostSet,
+    MissingBackup,
 };
 pub use calendar::Calendar;
 pub use certificate::{
@@ -176,7 +177,7 @@ pub use route::PortRoute;
 pub use route_option::{OptionKind, RouteOption};
 pub use runnable::MAX_HOSTNAME;
 pub(crate) use runnable::volume_name_fault;
-pub use service::{Rebalance, RestoredVolume, Service, ServiceSpec};
+pub use service::{Rebalance, RestoredVolume, Service, ServiceSpec, StepRepeat};
 pub use setting_places::{Section, Setting};
 pub use settings::{
     CheckTiming, ContainerSettings, EndpointMode, EngineSettings, FailureAction, FailureRatio,
@@ -207,6 +208,7 @@ pub use tls::PortTls;
 pub use update::{Bounds, UpdateState, UpdateStatus};
 pub use validate::{MAX_SPEC_BYTES, is_host_name};
 pub use variable::{VariablePart, escape_braces, secrets_in, variable};
+pub(crate) use volume::is_local;
 pub use volume::{IncompleteData, Volume};
 pub use volume_files::VolumeFiles;
 pub use volume_report::{

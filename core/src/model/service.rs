@@ -98,9 +98,21 @@ pub struct Service {
     /// The paths in which its single writers have changed files: see [`host_paths`](crate::host_paths).
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub host_paths: Vec<super::HostPath>,
+    /// Present after a restore on a new host, until its database has its [migrations](crate::scheduler::repeated_steps).
+    #[serde(skip)]
+    pub step_repeat: Option<StepRepeat>,
     /// How often its tasks were restarted.
     #[serde(skip)]
     pub restarts: ServiceRestarts,
+}
+
+/// How far the repetition of a service's steps, or of a migration service, has got.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum StepRepeat {
+    /// Its databases are not back yet.
+    Undecided,
+    /// They were too old, and the steps have started again.
+    Running,
 }
 
 /// A restore that may have changed the format of a service's data, as in a major upgrade of a database.

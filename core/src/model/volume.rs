@@ -253,7 +253,7 @@ fn names(
 }
 
 /// Whether a mount is a named volume whose data is on its node.
-pub(super) fn is_local(mount: &Mount) -> bool {
+pub(crate) fn is_local(mount: &Mount) -> bool {
     mount.kind == MountKind::Volume
         && !mount.source.is_empty()
         && !mount.options.volume.driver.is_shared()

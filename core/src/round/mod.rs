@@ -18,6 +18,7 @@
 //! |---|---|
 //! | [`backup_schedule::due`](crate::backup_schedule::due) | the running attempt, which a new set would give up |
 //! | [`operations::errands`], [`evacuation::steps`](crate::evacuation::steps) | nodes that copy or rename data |
+//! | [`scheduler::repeated_steps`] | the restores of volumes, which give the time of the data |
 //! | the copies of [`images`] | nodes that list or copy blobs |
 //! | [`seats`](crate::seats) | changes of Raft's voters, which are not in the state |
 //! | [`disk_space`](crate::disk_space) | the election of a successor; it decides while nothing can be written |

@@ -34,6 +34,18 @@ pub const FEATURES: &[Feature] = &[
         schema: crate::rules::host_paths::SCHEMA,
         is_used: |asked| matches!(asked, Asked::Command(Command::ReleaseHostPath { .. })),
     },
+    // They are never refused: only a state with this schema leads to them.
+    Feature {
+        name: "the latest state, and repeated steps",
+        schema: crate::rules::WHOLE_RESTORES,
+        is_used: |asked| match asked {
+            Asked::Command(Command::RepeatSteps { .. } | Command::EndRepeat { .. }) => true,
+            Asked::Command(Command::SetBackupSchedule { schedule, .. }) => schedule
+                .iter()
+                .any(|schedule| schedule.latest_state.is_some()),
+            _ => false,
+        },
+    },
     LIVE_BACKUPS,
     PROPERTIES,
     Feature {

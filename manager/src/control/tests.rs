@@ -136,6 +136,7 @@ fn no_credentials_are_shown() {
         former_ports: None,
         prefers_start_first: false,
         has_slot_data: false,
+        step_repeat: None,
         is_retained: false,
         host_paths: Vec::new(),
         restored_volumes: Vec::new(),

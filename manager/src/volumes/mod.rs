@@ -113,6 +113,8 @@ pub struct VolumeDone {
     pub warnings: Vec<String>,
     /// Whether lost data is back in an earlier state than its last one. A warning has the reason.
     pub is_outdated: bool,
+    /// The moment to which lost data has returned, or a bit earlier.
+    pub data_at: Option<swarmlet_core::model::Timestamp>,
 }
 
 type Result<T> = std::result::Result<T, VolumeError>;

@@ -1,19 +1,21 @@
 //! Converts the schedule of backups.
 
 use swarmlet_core::model::{
-    BackupFailure, BackupSchedule, BackupTime, DestinationState, GoodBackup, Location, LostSet,
-    MissingBackup, RestorableRange, WalCursor, WalProblem, WalStatus,
+    BackupFailure, BackupSchedule, BackupTime, DestinationState, GoodBackup, LatestState, Location,
+    LostSet, MissingBackup, RestorableRange, WalCursor, WalProblem, WalStatus,
 };
 
 use super::field::{self, Field, nested, record};
 use crate::v1;
 
 record!(BackupSchedule {
-    version, destination, keep, last_good, last_failure, failures, at, verifies, observed, shared_volumes, wal;
+    version, destination, keep, last_good, last_failure, failures, at, verifies, observed, shared_volumes, wal,
+    latest_state;
     interval = interval_ns, since = since_ms, requested = requested_ms, open = open_ms
 });
 record!(GoodBackup { bytes, volumes; set = set_ms, at = at_ms });
 record!(BackupFailure { reason; set = set_ms, at = at_ms });
+record!(LatestState { state_failure, image_failure, origin; saved_at = saved_at_ms });
 record!(BackupTime { time, timezone; next = next_ms });
 record!(DestinationState {
     mounts,
@@ -32,7 +34,13 @@ record!(WalStatus {
 record!(WalCursor { archive, system, timeline, position, anchor_start, anchor_bytes, anchor_sum; time = time_ms });
 record!(RestorableRange { ; from = from_ms, to = to_ms });
 record!(WalProblem { reason; at = at_ms });
-nested!(RestorableRange, WalCursor, WalProblem, WalStatus);
+nested!(
+    LatestState,
+    RestorableRange,
+    WalCursor,
+    WalProblem,
+    WalStatus
+);
 nested!(
     BackupFailure,
     BackupTime,

@@ -86,6 +86,8 @@ impl From<&Command> for v1::Command {
             }),
             Command::ReplaceBackupKey(key) => Kind::ReplaceBackupKey(key.into()),
             Command::Restore(restoration) => Kind::Restore(restoration.as_ref().into()),
+            Command::RepeatSteps { id } => Kind::RepeatSteps(id.to_string()),
+            Command::EndRepeat { id } => Kind::EndRepeat(id.to_string()),
             Command::EndReturn { volume } => Kind::EndReturn(volume.clone()),
             Command::Lead(leader) => Kind::Lead(leader.into()),
             &Command::RaiseSchema { schema } => Kind::RaiseSchema(v1::RaiseSchema { schema }),
@@ -356,6 +358,12 @@ impl TryFrom<Kind> for Command {
             },
             Kind::ReplaceBackupKey(m) => Self::ReplaceBackupKey(m.try_into()?),
             Kind::Restore(m) => Self::Restore(Box::new(m.try_into()?)),
+            Kind::RepeatSteps(text) => Self::RepeatSteps {
+                id: id("id", &text, ServiceId::parse)?,
+            },
+            Kind::EndRepeat(text) => Self::EndRepeat {
+                id: id("id", &text, ServiceId::parse)?,
+            },
             Kind::EndReturn(volume) => Self::EndReturn { volume },
             Kind::Lead(m) => Self::Lead(m.try_into()?),
             Kind::RaiseSchema(m) => Self::RaiseSchema { schema: m.schema },

@@ -140,6 +140,9 @@ const LATER: &[(u32, &Path)] = &[
     (7, &[2, 1181]),
     // backup_schedule.observed.other_writer_until_ms, which the leader sets only once schema 7 is in use
     (7, &[160, 482, 1180]),
+    // services.step_repeat and backup_schedule.latest_state. Both are set only once schema 7 is in use.
+    (7, &[4, 1150]),
+    (7, &[160, 1150]),
     // tasks.restart.in_place, which only the files of a node have
     (6, &[5, 13, 990]),
     // networks.spec.mtu

@@ -3,7 +3,7 @@
 use swarmlet_core::model::{
     Autoscale, Condition, Crash, Dependency, Gate, Milestone, Origins, PortSpec, Prerequisite,
     Rebalance, RestoredVolume, Scaling, Service, ServiceMode, ServiceRestarts, ServiceSpec,
-    UpdateStatus,
+    StepRepeat, UpdateStatus,
 };
 
 use super::Malformed;
@@ -16,6 +16,7 @@ mirrored!(Condition {
     Healthy,
     Completed
 });
+mirrored!(StepRepeat { Undecided, Running });
 record!(Dependency { service, condition });
 mirrored!(Milestone {
     Steps,
@@ -47,7 +48,7 @@ impl Field<v1::FormerPorts> for Vec<PortSpec> {
 record!(Service {
     id, version, spec, spec_version, removing, previous_spec, update_status, rebalance, addresses, waiting,
     runs, scaling, gate, former_ports, prefers_start_first, failed_requests, is_retained, restored_volumes,
-    stack_rollback_version, primary, restarts, has_slot_data, host_paths;
+    stack_rollback_version, primary, restarts, has_slot_data, host_paths, step_repeat;
     created_at = created_at_ms, updated_at = updated_at_ms
 });
 record!(ServiceRestarts {

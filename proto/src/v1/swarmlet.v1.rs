@@ -3005,6 +3005,8 @@ pub struct Service {
     pub prefers_start_first: bool,
     #[prost(bool, tag = "1100")]
     pub has_slot_data: bool,
+    #[prost(enumeration = "StepRepeat", optional, tag = "1150")]
+    pub step_repeat: ::core::option::Option<i32>,
     #[prost(message, optional, tag = "520")]
     pub failed_requests: ::core::option::Option<FailedRequests>,
     #[prost(bool, tag = "590")]
@@ -4749,6 +4751,35 @@ impl ProxyProtocol {
 }
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
+pub enum StepRepeat {
+    Unspecified = 0,
+    Undecided = 1,
+    Running = 2,
+}
+impl StepRepeat {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "STEP_REPEAT_UNSPECIFIED",
+            Self::Undecided => "STEP_REPEAT_UNDECIDED",
+            Self::Running => "STEP_REPEAT_RUNNING",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "STEP_REPEAT_UNSPECIFIED" => Some(Self::Unspecified),
+            "STEP_REPEAT_UNDECIDED" => Some(Self::Undecided),
+            "STEP_REPEAT_RUNNING" => Some(Self::Running),
+            _ => None,
+        }
+    }
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
 pub enum OutlierReason {
     Unspecified = 0,
     Slow = 1,
@@ -5364,6 +5395,19 @@ pub struct BackupSchedule {
     pub shared_volumes: ::prost::alloc::vec::Vec<BackupNote>,
     #[prost(message, repeated, tag = "700")]
     pub wal: ::prost::alloc::vec::Vec<WalStatus>,
+    #[prost(message, optional, tag = "1150")]
+    pub latest_state: ::core::option::Option<LatestState>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LatestState {
+    #[prost(uint64, optional, tag = "1")]
+    pub saved_at_ms: ::core::option::Option<u64>,
+    #[prost(string, tag = "2")]
+    pub state_failure: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub image_failure: ::prost::alloc::string::String,
+    #[prost(string, tag = "4")]
+    pub origin: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct WalStatus {
@@ -13259,7 +13303,7 @@ pub struct Proposal {
 pub struct Command {
     #[prost(
         oneof = "command::Kind",
-        tags = "1, 2, 3, 160, 4, 620, 120, 230, 150, 460, 485, 151, 152, 459, 10, 11, 12, 13, 14, 15, 16, 40, 800, 801, 802, 400, 401, 450, 451, 452, 453, 500, 140, 141, 100, 101, 102, 700, 701, 20, 21, 22, 23, 590, 24, 25, 26, 600, 440, 441, 1100, 340, 380, 520, 1140, 803, 900, 901, 902, 903, 904, 970, 30, 31, 32, 33, 34, 35, 36, 60, 61, 62, 63"
+        tags = "1, 2, 3, 160, 4, 620, 120, 230, 150, 460, 485, 151, 152, 1150, 1151, 459, 10, 11, 12, 13, 14, 15, 16, 40, 800, 801, 802, 400, 401, 450, 451, 452, 453, 500, 140, 141, 100, 101, 102, 700, 701, 20, 21, 22, 23, 590, 24, 25, 26, 600, 440, 441, 1100, 340, 380, 520, 1140, 803, 900, 901, 902, 903, 904, 970, 30, 31, 32, 33, 34, 35, 36, 60, 61, 62, 63"
     )]
     pub kind: ::core::option::Option<command::Kind>,
 }
@@ -13294,6 +13338,11 @@ pub mod command {
         /// The name of a volume.
         #[prost(string, tag = "152")]
         EndReturn(::prost::alloc::string::String),
+        /// The identifier of a service, in both.
+        #[prost(string, tag = "1150")]
+        RepeatSteps(::prost::alloc::string::String),
+        #[prost(string, tag = "1151")]
+        EndRepeat(::prost::alloc::string::String),
         #[prost(message, tag = "459")]
         NoteBackup(super::BackupNote),
         #[prost(message, tag = "10")]
@@ -14000,6 +14049,28 @@ pub struct ListReturningResponse {
         ::prost::alloc::string::String,
         u32,
     >,
+    /// What should have come from the backup and has not, and the volumes that were not meant to have one, with advice.
+    #[prost(string, repeated, tag = "1150")]
+    pub missing: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(string, repeated, tag = "1151")]
+    pub unsaved: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// A node with such data may still reconnect.
+    #[prost(bool, tag = "1152")]
+    pub may_return: bool,
+    /// By service: what its migrations wait for, or why they have failed.
+    #[prost(btree_map = "string, string", tag = "1153")]
+    pub awaited_steps: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
+    #[prost(btree_map = "string, string", tag = "1154")]
+    pub failed_steps: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
+    /// The services whose migrations this manager has started again.
+    #[prost(string, repeated, tag = "1155")]
+    pub repeated_steps: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ProposeRestoreRequest {

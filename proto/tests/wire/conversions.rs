@@ -31,6 +31,8 @@ const fn variants() -> usize {
             | Command::ReplaceBackupKey(_)
             | Command::Restore(_)
             | Command::EndReturn { .. }
+            | Command::RepeatSteps { .. }
+            | Command::EndRepeat { .. }
             | Command::NoteBackup(_)
             | Command::RaiseSchema { .. }
             | Command::AddNode { .. }
@@ -97,7 +99,7 @@ const fn variants() -> usize {
             | Command::KeepTask { .. } => {}
         }
     }
-    73
+    75
 }
 
 #[test]

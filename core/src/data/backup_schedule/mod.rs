@@ -376,6 +376,7 @@ pub fn configured(
             observed: None,
             shared_volumes: Vec::new(),
             wal: Vec::new(),
+            latest_state: None,
         },
     };
     time_of_day::configure(&mut schedule, known, given, now)?;

@@ -24,11 +24,13 @@ mod changes;
 mod members;
 mod new_host;
 mod same_cluster;
+mod stranded;
 #[cfg(test)]
 mod tests;
 
 pub use new_host::{NextReturn, lost_volumes, next_return, on_new_host};
 pub use same_cluster::{Plan, plan};
+pub use stranded::{Stranded, newer_secrets, stranded};
 
 use crate::apply::Rejection;
 

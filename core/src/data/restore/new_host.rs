@@ -5,10 +5,12 @@ use std::sync::Arc;
 use super::{RestoreError, members};
 use crate::model::{
     Cluster, LostVolume, Node, NodeState, NodeStatus, NodeVolumes, Returning, RuntimeKind,
-    Timestamp, Version,
+    StepRepeat, Timestamp, Version,
 };
 use crate::recovery::{self, Survivor};
 use crate::rules::members::MemberVolumes;
+use crate::rules::{WHOLE_RESTORES, is_in_force};
+use crate::scheduler::repeated_steps;
 use crate::second_servers;
 use crate::state::State;
 
@@ -71,6 +73,7 @@ pub fn on_new_host(
     let mut state =
         recovery::go_on_alone(&state, &survivor).map_err(|_| RestoreError::NoCluster)?;
     let version = state.version();
+    await_databases(&mut state);
     let left_behind = state.nodes.values_mut();
     for node in left_behind.filter(|node| node.superseded && node.version == version) {
         Arc::make_mut(node).status.message = "the swarm continues without this manager since \
@@ -79,6 +82,21 @@ pub fn on_new_host(
             .to_owned();
     }
     Ok(state)
+}
+
+/// Holds back the services whose migrations may have to run again.
+fn await_databases(state: &mut State) {
+    let (before, version) = (state.clone(), state.version());
+    for service in before.services() {
+        let is_due =
+            is_in_force(&before, WHOLE_RESTORES) && repeated_steps::applies(&before, service);
+        let repeat = is_due.then_some(StepRepeat::Undecided);
+        if repeat != service.step_repeat
+            && let Some(service) = state.service_mut(&service.id)
+        {
+            (service.step_repeat, service.version) = (repeat, version);
+        }
+    }
 }
 
 /// The new host may have got a volume after the backup. An outdated list makes tasks wait for its report, as for that of

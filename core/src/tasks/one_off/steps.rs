@@ -235,7 +235,7 @@ fn name(service: &Service, number: u32) -> String {
 }
 
 /// The jobs of a service's steps, of all versions.
-fn jobs<'a>(state: &'a State, service: &Service) -> Vec<&'a Service> {
+pub(crate) fn jobs<'a>(state: &'a State, service: &Service) -> Vec<&'a Service> {
     let is_step = |job: &&Service| job.spec.is_step_of(&service.id);
     state.services().filter(is_step).collect()
 }
@@ -274,7 +274,7 @@ fn failure<'a>(state: &'a State, job: &Service) -> Option<Failed<'a>> {
     })
 }
 
-fn is_paused(service: &Service) -> bool {
+pub(crate) fn is_paused(service: &Service) -> bool {
     let status = service.update_status.as_ref();
     status.is_some_and(UpdateStatus::is_paused)
 }

@@ -23,6 +23,7 @@ mod other_hosts;
 mod precedence;
 mod rank;
 mod relocation;
+pub mod repeated_steps;
 mod successor;
 #[cfg(test)]
 mod tests;
@@ -268,7 +269,8 @@ fn place<'a>(
     let Some(&first) = tasks.first() else {
         return 0;
     };
-    let held = relocation::held(state, first);
+    let repeats = || repeated_steps::holds_back(state, state.service(&first.service)?);
+    let held = relocation::held(state, first).or_else(repeats);
     if let Some(reason) = held.or_else(|| crate::primary::reason_not_to_place(state, first, now)) {
         let waits = |task: &&Task| wait(task, reason.clone(), Effect::HeldBack);
         decisions.extend(tasks.iter().filter_map(waits));

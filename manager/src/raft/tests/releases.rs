@@ -28,6 +28,8 @@ const NOT_RECORDED: &[&str] = &[
     // No release has these yet.
     "NameVolume",
     "ReleaseHostPath",
+    "RepeatSteps",
+    "EndRepeat",
     // These need managers of two versions.
     "RaiseSchema",
     "RetireFile",

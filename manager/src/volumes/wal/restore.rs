@@ -203,6 +203,7 @@ impl Volumes {
         reasons: &[String],
         done: &mut VolumeDone,
     ) {
+        done.data_at = Some(time);
         if reasons.is_empty() {
             return;
         }

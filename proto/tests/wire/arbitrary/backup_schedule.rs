@@ -62,6 +62,12 @@ pub(crate) fn schedule() -> BoxedStrategy<Option<BackupSchedule>> {
             observed,
             shared_volumes: Vec::new(),
             wal: Vec::new(),
+            latest_state: verifies.then(|| swarmlet_core::model::LatestState {
+                saved_at: Some(since),
+                state_failure: "state".to_owned(),
+                image_failure: "image".to_owned(),
+                origin: "origin".to_owned(),
+            }),
         },
     );
     let shared = proptest::collection::vec(super::operation::backup_note(), 0..2);

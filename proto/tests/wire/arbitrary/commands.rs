@@ -86,6 +86,16 @@ fn volume_commands() -> Vec<BoxedStrategy<Command>> {
                 path: Box::new(host_path(number)),
             })
             .boxed(),
+        any::<u128>()
+            .prop_map(|bits| Command::RepeatSteps {
+                id: ServiceId::from_random(bits),
+            })
+            .boxed(),
+        any::<u128>()
+            .prop_map(|bits| Command::EndRepeat {
+                id: ServiceId::from_random(bits),
+            })
+            .boxed(),
         copy().prop_map(Command::RemoveVolumeCopy).boxed(),
     ]
 }

@@ -1,0 +1,101 @@
+//! Says what a restore on a new host has not brought back.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use crate::backup_schedule;
+use crate::images::backups::{in_use, returning};
+use crate::images::copies_of;
+use crate::model::{NAMESPACE_LABEL, NodeState, Service, Timestamp, Volume};
+use crate::rules::members::{backup_name, is_returning};
+use crate::state::State;
+use crate::{stacks, volumes, wal};
+
+/// Data that only a node from before the restore has. Each text says what to do.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Stranded {
+    /// Volumes and images that should have come from the backup.
+    pub missing: Vec<String>,
+    /// Volumes that were not meant to have a backup.
+    pub unsaved: Vec<String>,
+    /// Whether one of these nodes may still reconnect.
+    pub may_return: bool,
+}
+
+/// The data of services that is neither on a node of this incarnation, nor on its way.
+#[must_use]
+pub fn stranded(state: &State) -> Stranded {
+    let mut found = Stranded::default();
+    if state
+        .cluster()
+        .is_none_or(|cluster| cluster.incarnation == 0)
+    {
+        return found;
+    }
+    let scheduled = backup_schedule::scheduled(state);
+    for volume in state.volumes().filter(|volume| is_stranded(state, volume)) {
+        let (name, host) = (&volume.name, &volume.hostname);
+        let node = state.node(&volume.node);
+        found.may_return |= node.is_some_and(|node| node.status.state == NodeState::Unknown);
+        let empty = format!("to start with an empty volume, run `swarmlet volume rm {name}`");
+        let text = match volumes::backup_advice(state, name) {
+            Some(restore) => format!("volume {name} of {host} is not restored: {restore}; {empty}"),
+            None => format!("volume {name} of {host} has no backup: if that host is lost, {empty}"),
+        };
+        if state.backup_schedule().is_some() && scheduled.contains_key(name) {
+            found.missing.push(text);
+        } else {
+            found.unsaved.push(text);
+        }
+    }
+    let schedule = state.backup_schedule();
+    let record = schedule.and_then(|schedule| schedule.latest_state.as_ref());
+    // A set gets its state only after its images, but the latest state does not wait for them.
+    if record.is_some_and(|record| !record.origin.is_empty()) {
+        for (name, mut blobs) in in_use(&stacks::without_previews(state)) {
+            blobs.retain(|digest| returning(state, digest).is_none());
+            if copies_of(state, blobs.into_iter()) == 0 {
+                let text = format!("{name} has no backup: push or deploy it again");
+                found.missing.push(text);
+            }
+        }
+    }
+    found
+}
+
+/// The line of a plan for the secrets of a database's stack that have changed since its dump. A restore sets only the
+/// passwords in the database's own variables.
+#[must_use]
+pub fn newer_secrets(state: &State, volume: &str, dumped_at: Timestamp) -> Option<String> {
+    let mut services = state
+        .services()
+        .filter(|service| service.needs_volume(volume));
+    let database = services.find(|service| !service.spec.database_servers().is_empty())?;
+    let names = |service: &Service| {
+        let containers = service.spec.task.containers.iter();
+        let used = containers.flat_map(|container| &container.secrets);
+        let files = used.filter_map(|reference| state.file(reference.id.as_ref()?));
+        let newer = files.filter(|file| file.created_at > dumped_at.after(Duration::from_secs(1)));
+        BTreeSet::from_iter(newer.map(|file| &*file.spec.name))
+    };
+    let stack = state.services_of(database.spec.labels.get(NAMESPACE_LABEL)?);
+    let newer = &BTreeSet::from_iter(stack.flat_map(names)) - &names(database);
+    (!newer.is_empty() && wal::status(state, volume).is_none()).then(|| {
+        format!(
+            "keep the passwords of the backup in volume {volume}: if one is in {}, which changed later, set it again in \
+             the database",
+            Vec::from_iter(newer).join(", ")
+        )
+    })
+}
+
+fn is_stranded(state: &State, volume: &Volume) -> bool {
+    let node = state.node(&volume.node);
+    let mut services = state.services().filter(|service| !service.removing);
+    !volume.is_per_node
+        && node.is_none_or(|node| !node.is_ready() && volumes::current(state, &node.id).is_none())
+        && !is_returning(state, &volume.name)
+        && !is_returning(state, &backup_name(state, &volume.name))
+        && !volumes::is_replicated(state, &volume.name)
+        && services.any(|service| service.needs_volume(&volume.name))
+}
