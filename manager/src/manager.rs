@@ -272,6 +272,11 @@ impl Manager {
         tasks.spawn(inner.images().bring_back());
         tasks.spawn(inner.volumes.clone().run_errands());
         tasks.spawn(inner.volumes.clone().run_archivers());
+        tasks.spawn(scheduled::latest_state::run(
+            inner.raft.clone(),
+            inner.images(),
+            stop(),
+        ));
         tasks.spawn(scheduled::run(
             inner.raft.clone(),
             inner.volumes.clone(),

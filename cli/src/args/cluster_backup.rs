@@ -23,7 +23,8 @@ pub(crate) struct ClusterBackupArgs {
 pub(crate) struct ClusterRestoreArgs {
     /// Backup file on this computer, or a backup set or prefix
     ///
-    /// A backup set or prefix is in a bucket, or in a directory on the host. A prefix selects its newest backup.
+    /// A backup set or prefix is in a bucket, or in a directory on the host. A prefix selects the latest state on a
+    /// new host, and the last set on a running cluster.
     #[arg(value_name = "FILE|s3://BUCKET/PREFIX")]
     pub(crate) location: Location,
     /// Do not ask for confirmation

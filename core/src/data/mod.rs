@@ -11,6 +11,7 @@ pub mod files;
 pub mod host_paths;
 pub mod images;
 pub(crate) mod inner_volumes;
+pub mod latest_state;
 pub mod losses;
 pub mod operations;
 pub mod restore;

@@ -7,11 +7,13 @@ use std::time::SystemTime;
 
 use swarmlet_archive::sealed::{Error, Key, Kind, Reader};
 use swarmlet_aws::store::{Store, StoreError};
-use swarmlet_core::backup_sets::{self, BackupSet, History, Item};
-use swarmlet_core::model::{ClusterId, Location, Timestamp};
+use swarmlet_core::backup_sets::{self, BackupSet, History};
+use swarmlet_core::latest_state::{self, StoredState};
+use swarmlet_core::model::{Location, Timestamp};
 use swarmlet_core::operations::live::is_mounted;
 use swarmlet_core::operations::members::{MemberVolumes, backup_name, backup_record};
 use swarmlet_core::state::State;
+use swarmlet_core::wal;
 use tonic::Status;
 use zeroize::Zeroizing;
 
@@ -22,7 +24,7 @@ use crate::volumes::lacks_load;
 pub enum BackupSource {
     /// The client has sent it.
     Sealed(Vec<u8>),
-    /// One backup, a backup set, or a prefix whose newest set is meant.
+    /// One backup, a backup set, or a prefix whose newest state is meant.
     Stored(Location),
 }
 
@@ -33,7 +35,7 @@ pub struct Backup {
     pub state: State,
     /// When the backup was made.
     pub time: Timestamp,
-    /// The set that contains it, if it was found below a prefix.
+    /// Its set, or the folder of a latest state, if it was found below a prefix.
     pub set: Option<Location>,
     /// Its file or object, unless the client has sent it.
     pub(crate) object: Option<Location>,
@@ -61,18 +63,20 @@ impl Backup {
     pub async fn open(source: BackupSource, key: &str) -> Result<Self, Status> {
         let key = key.parse::<Key>();
         let key = key.map_err(|error| Status::invalid_argument(error.to_string()))?;
-        Self::find(source, &key, None).await.map_err(|error| {
+        let mut backup = Self::find(source, &key, None).await.map_err(|error| {
             Status::failed_precondition(match error {
                 Unopened::WrongKey => Error::WrongKey.to_string(),
                 Unopened::Other(text) => text,
             })
-        })
+        })?;
+        latest_state::note_origin(&mut backup.state, backup.object.as_ref());
+        Ok(backup)
     }
 
     /// Reads a backup of the running cluster.
     pub(crate) async fn open_own(source: BackupSource, state: &State) -> Result<Self, Status> {
-        let (key, own) = (super::sealed::key(state)?, state.cluster());
-        let found = Self::find(source, &key, own.map(|cluster| &cluster.id)).await;
+        let key = super::sealed::key(state)?;
+        let found = Self::find(source, &key, Some(state)).await;
         found.map_err(|error| match error {
             Unopened::WrongKey => Status::failed_precondition(
                 "this cluster's backup key does not decrypt the backup, which is damaged or belongs to another \
@@ -85,7 +89,7 @@ impl Backup {
     async fn find(
         source: BackupSource,
         key: &Key,
-        own: Option<&ClusterId>,
+        running: Option<&State>,
     ) -> Result<Self, Unopened> {
         let given = match source {
             BackupSource::Sealed(bytes) => {
@@ -98,38 +102,88 @@ impl Backup {
             Location::Path(path) => !Path::new(path).is_dir(),
             Location::Bucket { .. } => backup_sets::names_object(&given),
         };
-        if is_one {
+        let above = latest_state::prefix_of(&given);
+        if is_one && above.is_none() {
             let mut backup = Self::read(store.get(&given).await?.blocking(), key).await?;
             backup.object = Some(given);
             return Ok(backup);
         }
-        let sets = store.sets(&given).await?;
+        let prefix = above.as_ref().unwrap_or(&given);
+        let (sets, stored) = store.sets_and_states(prefix).await?;
+        let candidates = if above.is_some() {
+            let name = given.to_string();
+            let is_named = |state: &&StoredState| {
+                state.object == given || state.folder() == name.trim_end_matches('/')
+            };
+            Vec::from_iter(stored.iter().find(is_named))
+        } else {
+            latest_state::candidates(&stored, running)
+        };
         let mut failure = Unopened::Other(format!(
             "there is no backup of a cluster in {given}: check the name and the prefix"
         ));
         // A prefix may have backups of several clusters. The key says which one is meant.
-        for set in newest_of_each(&sets, own) {
-            let download = store.get(&set.location.join(&Item::Cluster.name())).await?;
-            match Self::read(download.blocking(), key).await {
-                Ok(mut backup) => {
-                    backup.set = Some(set.location.clone());
-                    backup.object = Some(set.location.join(&Item::Cluster.name()));
-                    backup.prefix = Some(given);
-                    // A running cluster keeps the data of its volumes.
-                    if own.is_none() {
-                        let mut sets = sets.clone();
-                        backup_sets::writers::hide_foreign(&backup.state, &mut sets, &set.location);
-                        backup.add_volumes(&sets, &set.cluster, &store, key).await?;
-                    }
-                    return Ok(backup);
+        for newest in candidates {
+            let mut backup = match Self::read_stored(&store, newest, &stored, key).await {
+                Err(Unopened::WrongKey) => {
+                    failure = Unopened::WrongKey;
+                    continue;
                 }
-                Err(Unopened::WrongKey) => failure = Unopened::WrongKey,
-                Err(Unopened::Other(text)) => {
-                    return Err(Unopened::Other(format!("{}: {text}", set.location)));
-                }
+                read => read?,
+            };
+            let is_unnamed = running.is_none() && above.is_none();
+            if let Some(other) = latest_state::rival(&stored, newest).filter(|_| is_unnamed) {
+                return Err(Unopened::Other(format!(
+                    "this cluster was restored once before, and the original went on running: specify {} for the \
+                     original (last changed at {}), or {} for the restored one ({})",
+                    other.folder(),
+                    other.time,
+                    newest.folder(),
+                    newest.time
+                )));
             }
+            backup.set = newest.folder().parse().ok();
+            backup.object = Some(newest.object.clone());
+            backup.prefix = Some(prefix.clone());
+            // A running cluster keeps the data of its volumes.
+            if running.is_none() {
+                let mut sets = sets.clone();
+                backup_sets::writers::hide_foreign(&backup.state, &mut sets, &given);
+                backup
+                    .add_volumes(&sets, &newest.cluster, &store, key)
+                    .await?;
+            }
+            return Ok(backup);
         }
         Err(failure)
+    }
+
+    /// Never falls back to an older state, but names the last set.
+    async fn read_stored(
+        store: &Store,
+        newest: &StoredState,
+        stored: &[StoredState],
+        key: &Key,
+    ) -> Result<Self, Unopened> {
+        let read = async |state: &StoredState| {
+            Self::read(store.get(&state.object).await?.blocking(), key).await
+        };
+        let mut sets = stored.iter().filter(|state| state.set.is_some());
+        let last_set = sets.find(|state| newest.set.is_none() && state.cluster == newest.cluster);
+        let reason = match (read(newest).await, last_set) {
+            (Err(Unopened::Other(text)), _) => format!("{}: {text}", newest.folder()),
+            (Err(Unopened::WrongKey), Some(set)) if read(set).await.is_ok() => {
+                "the backup key was replaced after the last set: pass the newest key".to_owned()
+            }
+            (result, _) => return result,
+        };
+        let older = last_set.map(|set| {
+            format!(
+                "; to restore the older state of the last set, specify {}",
+                set.folder()
+            )
+        });
+        Err(Unopened::Other(reason + &older.unwrap_or_default()))
     }
 
     /// A set that a command made has one object, so the newest backup of a volume may be in another set than the state.
@@ -151,6 +205,15 @@ impl Backup {
             let prefix = prefix.map(|it| format!(" {it}")).unwrap_or_default();
             let restore = format!("swarmlet volume restore {name}{prefix}");
             let Some(saved) = history.of_present_data() else {
+                // The first base of a continuous backup may be there before the first dump.
+                let status = wal::status(&self.state, &name).filter(|_| self.set != self.prefix);
+                if let Some(range) = status
+                    .filter(|status| status.has_base)
+                    .and_then(|status| status.ranges.last())
+                {
+                    self.volumes.insert(name, range.from);
+                    continue;
+                }
                 let why = format!(
                     "only another generation of this volume has a backup; to restore it, run `{restore}`"
                 );
@@ -256,19 +319,6 @@ impl Backup {
         });
         saved.map(|(name, time)| (name.clone(), *time)).collect()
     }
-}
-
-/// The newest set with the state of each cluster, the newest first. If `own` has one, the others do not matter.
-fn newest_of_each<'a>(sets: &'a [BackupSet], own: Option<&ClusterId>) -> Vec<&'a BackupSet> {
-    let mut seen = BTreeSet::new();
-    let usable = sets.iter().rev().filter(|set| set.has_cluster());
-    let mut newest: Vec<_> = usable
-        .filter(|set| seen.insert(set.cluster.clone()))
-        .collect();
-    if let Some(own) = own.map(ToString::to_string).filter(|id| seen.contains(id)) {
-        newest.retain(|set| set.cluster == own);
-    }
-    newest
 }
 
 impl From<Error> for Unopened {

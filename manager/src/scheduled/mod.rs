@@ -2,6 +2,7 @@
 
 mod attempt;
 mod destination;
+pub(crate) mod latest_state;
 mod record;
 mod removal;
 mod service;

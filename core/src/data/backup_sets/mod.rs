@@ -34,6 +34,9 @@ pub use retention::{expired, is_being_read, removals};
 pub const MARKER: &[u8] =
     b"The leader of a swarmlet cluster (0.3 or later) made this set, and removes it when it expires.\n";
 
+/// The start of the name of a folder with a [latest state](crate::latest_state), which is no set.
+pub(crate) const STATE_FOLDER: &str = "state-";
+
 /// The end of the name of every backup in a set.
 const SUFFIX: &str = ".backup";
 

@@ -32,7 +32,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use crate::backup_sets::{BackupSet, Entry, Item};
+use crate::backup_sets::{BackupSet, Entry, Item, STATE_FOLDER};
 use crate::model::{
     Blob, ClusterId, Digest, Location, Mount, Node, SavedBlobs, TaskSpec, Timestamp,
 };
@@ -57,7 +57,10 @@ pub fn places_of(backup: &Location, cluster: &ClusterId) -> (Location, Option<Lo
     };
     let parts: Vec<&str> = backup.name().rsplitn(3, '/').collect();
     match parts[..] {
-        [file, time, own] if file == Item::Cluster.name() && own.ends_with(cluster.as_str()) => {
+        [file, time, own]
+            if (file == Item::Cluster.name() || time.starts_with(STATE_FOLDER))
+                && own.ends_with(cluster.as_str()) =>
+        {
             let index = format!("{own}/{time}/{}", Item::Images.name());
             (named(format!("{own}/layers")), Some(named(index)))
         }
@@ -105,10 +108,15 @@ pub fn to_sweep(
         .filter_map(|it| blob_named(it.name.strip_prefix("layers/")?));
     let free =
         layers.filter(|it| is_whole && !needed.contains(it) && returning(state, it).is_none());
+    // The index of the latest state says what `needed` does, or is behind.
+    let own = state
+        .cluster()
+        .map(|cluster| format!("{STATE_FOLDER}{}/", cluster.incarnation));
     // A set that a user has renamed still needs its layers, so the names of all folders count.
     let indexes = entries
         .iter()
-        .filter(|it| it.name.rsplit('/').next() == Some(&Item::Images.name()));
+        .filter(|it| it.name.rsplit('/').next() == Some(&Item::Images.name()))
+        .filter(|entry| own.as_ref().is_none_or(|own| !entry.name.starts_with(own)));
     (free.collect(), indexes.map(|it| it.name.clone()).collect())
 }
 

@@ -42,6 +42,7 @@ pub(super) fn find(state: &State, now: Timestamp) -> Vec<Finding> {
         found.extend(without_base(schedule, now));
         found.extend(other_writer(schedule, now));
         found.extend(failing(schedule));
+        found.extend(latest_changes(schedule, now));
         found.extend(unmarked(state, &in_use));
     }
     for (owner, problem) in images::problems_by_owner(state) {
@@ -305,6 +306,18 @@ fn lost(schedule: &BackupSchedule, now: Timestamp) -> Option<Finding> {
             .posted("backup-lost", "cluster", Some(now))
             .numbered(set),
     )
+}
+
+fn latest_changes(schedule: &BackupSchedule, now: Timestamp) -> Option<Finding> {
+    let record = schedule.latest_state.as_ref()?;
+    let mut failures = [&record.state_failure, &record.image_failure].into_iter();
+    let reason = failures.find(|reason| !reason.is_empty())?;
+    let found = Problem.of(
+        BACKUPS,
+        format!("the latest changes of the cluster have no backup: {reason}"),
+        "fix the cause; the leader retries automatically",
+    );
+    Some(found.posted("backup-state-failed", "cluster", Some(now)))
 }
 
 /// The attempt itself reports each part that has failed. Those incidents last as long as this finding.

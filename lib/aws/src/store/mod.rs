@@ -25,6 +25,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
 use swarmlet_core::backup_sets::{self, BackupSet, Entry};
+use swarmlet_core::latest_state::{self, StoredState};
 use swarmlet_core::model::Location;
 use swarmlet_primitives::drill;
 
@@ -196,6 +197,14 @@ impl Store {
 
     /// The backup sets below a prefix, oldest first.
     pub async fn sets(&self, location: &Location) -> Result<Vec<BackupSet>, StoreError> {
+        Ok(self.sets_and_states(location).await?.0)
+    }
+
+    /// The same sets, and the [states of clusters](latest_state::stored) in and between them.
+    pub async fn sets_and_states(
+        &self,
+        location: &Location,
+    ) -> Result<(Vec<BackupSet>, Vec<StoredState>), StoreError> {
         let entries = self
             .list_skipping(location, Some(swarmlet_core::wal::FOLDER))
             .await?;
@@ -209,7 +218,8 @@ impl Store {
             }
             set.check_bases(&bases);
         }
-        Ok(sets)
+        let states = latest_state::stored(location, &entries, &sets);
+        Ok((sets, states))
     }
 
     /// Tries whether [`put`](Self::put) can write this file or object, and leaves nothing there.
