@@ -64,7 +64,8 @@ secrets:
   password: {file: ./password}
 ";
 
-const FORGET_IMAGE: &str = "docker images | awk '/stored-web|swarmlet/ { print $3 }' | sort -u | xargs -r docker rmi --force";
+const FORGET_IMAGE: &str =
+    "docker images | awk '/stored-|swarmlet/ { print $3 }' | sort -u | xargs -r docker rmi --force";
 
 pub(super) struct Shop {
     pub(super) aws: FakeAws,
@@ -76,7 +77,7 @@ pub(super) struct Shop {
     pub(super) program: PathBuf,
     pub(super) database: &'static Database,
     /// The working directory on all hosts.
-    directory: PathBuf,
+    pub(super) directory: PathBuf,
 }
 
 impl Shop {

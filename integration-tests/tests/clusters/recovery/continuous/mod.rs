@@ -3,6 +3,7 @@
 mod benchmark;
 mod faults;
 mod lost_cluster;
+mod whole_application;
 
 use std::fs;
 use std::thread;
