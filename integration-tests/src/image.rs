@@ -151,6 +151,15 @@ impl Image {
     ///
     /// If it has not been packed.
     pub fn debian_with_patroni(release: u8) -> Result<Self> {
+        Self::packed_debian(&release.to_string())
+    }
+
+    /// `debian-RELEASE`: what `install-prerequisites` has packed under that name.
+    ///
+    /// # Errors
+    ///
+    /// If it has not been packed.
+    pub fn packed_debian(release: &str) -> Result<Self> {
         let home = Path::new(PREREQUISITES).join(format!("debian-{release}"));
         ensure!(
             home.join("packed").exists(),

@@ -96,17 +96,26 @@ impl Shop {
     pub(super) fn with_postgresql(version: u8, hosts: u8) -> Result<Self> {
         busy();
         let cluster = Cluster::of(hosts)?;
-        cluster.hosts.import(&Image::debian_with_patroni(13)?)?;
+        let (release, packaged) = if version == 19 {
+            ("experimental", 19)
+        } else {
+            ("13", 17)
+        };
+        cluster.hosts.import(&Image::packed_debian(release)?)?;
         let scripts = format!("{ROOT}/integration-tests/tests/clusters/recovery/image");
         let home = format!("/var/cache/swarmlet-tests/postgresql-{version}");
         let path = format!(
-            "ENV PATH={home}/bin:/usr/lib/postgresql/17/bin:/usr/sbin:/usr/bin LANG=C.UTF-8"
+            "ENV PATH={home}/bin:/usr/lib/postgresql/{packaged}/bin:/usr/sbin:/usr/bin LANG=C.UTF-8"
         );
         let changes = ["ENV PGDATA=/var/lib/postgresql/data", &path];
         for host in cluster.hosts.iter() {
-            derive_image(host, ("debian-13", IMAGE), (&scripts, "/image"), &changes)?;
-            // Debian has version 17.
-            if version != 17 {
+            derive_image(
+                host,
+                (&format!("debian-{release}"), IMAGE),
+                (&scripts, "/image"),
+                &changes,
+            )?;
+            if version != packaged {
                 let copy = format!(
                     "tar -c {home} | docker run --name pattern --interactive --network none {IMAGE} tar -x -C /
                      docker commit --change 'CMD []' pattern {IMAGE}; docker rm pattern"
