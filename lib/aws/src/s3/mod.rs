@@ -29,14 +29,17 @@ pub(crate) use upload::Parts;
 use crate::error::{AwsError, Result};
 use crate::xml::Xml;
 
-/// A page has 1,000 keys. A prefix with more than a million is not one of backups.
-const MAX_PAGES: usize = 1000;
-
 impl Bucket {
-    /// All objects whose keys begin with `prefix`, without the prefix.
-    pub(crate) async fn list(&self, prefix: &str, mut skipped: Option<&str>) -> Result<Vec<Entry>> {
-        let (mut entries, mut next) = (Vec::<Entry>::new(), None::<(&str, String)>);
-        for _ in 0..MAX_PAGES {
+    /// Passes on all objects whose keys begin with `prefix`, without the prefix. A page has 1,000 of them.
+    pub(crate) async fn list(
+        &self,
+        prefix: &str,
+        mut skipped: Option<&str>,
+        max_pages: usize,
+        mut visit: impl FnMut(Entry),
+    ) -> Result<()> {
+        let mut next = None::<(&str, String)>;
+        for _ in 0..max_pages {
             let mut call = Call::new(Method::GET, "", "s3:ListBucket")
                 .with("list-type", "2")
                 .with("encoding-type", "url")
@@ -53,13 +56,16 @@ impl Bucket {
             }
             for (key, size) in keys.iter().zip(sizes) {
                 let bytes = size.parse().map_err(|_| AwsError::malformed("Size"))?;
-                let name = key.strip_prefix(prefix).map(str::to_owned);
-                entries.extend(name.map(|name| Entry { name, bytes }));
+                if let Some(name) = key.strip_prefix(prefix).map(str::to_owned) {
+                    visit(Entry { name, bytes });
+                }
             }
             if !is_truncated {
-                return Ok(entries);
+                return Ok(());
             }
-            let folder = entries.last().and_then(|entry| entry.name.split_once('/'));
+            let folder = keys
+                .last()
+                .and_then(|key| key.strip_prefix(prefix)?.split_once('/'));
             next = Some(
                 match skipped.take_if(|name| folder.is_some_and(|(own, _)| own == *name)) {
                     // This character follows the slash.

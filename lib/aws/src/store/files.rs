@@ -62,9 +62,9 @@ impl Drop for NewFile {
     }
 }
 
-/// The files below a directory; none if it does not exist. Links are not followed.
-pub(super) async fn list(root: &str) -> io::Result<Vec<Entry>> {
-    let (mut entries, mut pending) = (Vec::new(), vec![String::new()]);
+/// Passes on the files below a directory; none if it does not exist. Links are not followed.
+pub(super) async fn list(root: &str, mut visit: impl FnMut(Entry)) -> io::Result<()> {
+    let mut pending = vec![String::new()];
     while let Some(above) = pending.pop() {
         let mut found = match fs::read_dir(Path::new(root).join(&above)).await {
             Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
@@ -82,13 +82,13 @@ pub(super) async fn list(root: &str) -> io::Result<Vec<Entry>> {
             };
             if metadata.is_file() {
                 let bytes = metadata.len();
-                entries.push(Entry { name, bytes });
+                visit(Entry { name, bytes });
             } else if metadata.is_dir() && name.split('/').count() < MAX_DEPTH {
                 pending.push(format!("{name}/"));
             }
         }
     }
-    Ok(entries)
+    Ok(())
 }
 
 pub(super) async fn delete(path: impl AsRef<Path>) -> io::Result<()> {
@@ -100,11 +100,16 @@ pub(super) async fn delete(path: impl AsRef<Path>) -> io::Result<()> {
 
 /// Removes the files that killed writers have left below a directory.
 pub(super) async fn delete_partial(root: &str) -> io::Result<()> {
-    for entry in list(root).await? {
+    let mut partial = Vec::new();
+    list(root, |entry| {
         let file = entry.name.rsplit('/').next().unwrap_or_default();
         if file.starts_with(".swarmlet-") && file.ends_with(PARTIAL) {
-            delete(Path::new(root).join(&entry.name)).await?;
+            partial.push(entry.name);
         }
+    })
+    .await?;
+    for name in partial {
+        delete(Path::new(root).join(name)).await?;
     }
     Ok(())
 }

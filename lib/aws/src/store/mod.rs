@@ -41,6 +41,12 @@ use crate::metadata::variable;
 use crate::s3::part_sizes::{self, PartSizes};
 use crate::s3::{Bucket, Parts, Ranges};
 
+/// A page has 1,000 keys. A prefix with more than a million is not one of backup sets.
+const MAX_KEPT_PAGES: usize = 1000;
+
+/// Ends the listing of a server that repeats itself. The WAL of 25 years has fewer pages.
+const MAX_VISITED_PAGES: usize = 100_000;
+
 /// Reaches files, and buckets with one set of credentials. It is cheap to make and to clone.
 #[derive(Clone)]
 pub struct Store {
@@ -166,18 +172,45 @@ impl Store {
         location: &Location,
         folder: Option<&str>,
     ) -> Result<Vec<Entry>, StoreError> {
-        let mut entries = match location {
-            Location::Path(path) => files::list(path)
+        let mut entries = Vec::new();
+        self.list_pages(location, folder, MAX_KEPT_PAGES, |entry| {
+            entries.push(entry)
+        })
+        .await?;
+        entries.sort();
+        Ok(entries)
+    }
+
+    /// As [`list`](Self::list), in any order, for a folder whose names would not fit into memory.
+    pub async fn visit(
+        &self,
+        location: &Location,
+        visit: impl FnMut(Entry),
+    ) -> Result<(), StoreError> {
+        self.list_pages(location, None, MAX_VISITED_PAGES, visit)
+            .await
+    }
+
+    async fn list_pages(
+        &self,
+        location: &Location,
+        skipped: Option<&str>,
+        max_pages: usize,
+        visit: impl FnMut(Entry),
+    ) -> Result<(), StoreError> {
+        match location {
+            Location::Path(path) => files::list(path, visit)
                 .await
-                .map_err(|error| StoreError::of_file("list", location, &error))?,
+                .map_err(|error| StoreError::of_file("list", location, &error)),
             Location::Bucket { bucket, key } => {
                 let failed = |error| StoreError::of_bucket("list", location, &error);
                 let bucket = self.bucket(bucket).map_err(failed)?;
-                bucket.list(&prefix(key), folder).await.map_err(failed)?
+                bucket
+                    .list(&prefix(key), skipped, max_pages, visit)
+                    .await
+                    .map_err(failed)
             }
-        };
-        entries.sort();
-        Ok(entries)
+        }
     }
 
     /// Removes one file or object, if it exists.

@@ -243,6 +243,22 @@ async fn sets_are_found_and_removed_in_a_bucket_and_in_a_directory() {
 }
 
 #[tokio::test]
+async fn the_wal_may_have_more_than_a_thousand_pages() {
+    let (aws, store) = start();
+    aws.account().bucket("shop").page_keys = 1;
+    for number in 0..1010 {
+        aws.account()
+            .bucket("shop")
+            .objects
+            .insert(format!("wal/{number}"), Vec::new().into());
+    }
+    let mut names = BTreeSet::new();
+    let visit = |entry: Entry| _ = names.insert(entry.name);
+    store.visit(&at("s3://shop/wal"), visit).await.unwrap();
+    assert_eq!(names.len(), 1010);
+}
+
+#[tokio::test]
 async fn a_file_is_replaced_only_by_a_complete_one() {
     let (store, directory) = (Store::new(None), tempfile::tempdir().unwrap());
     let root = at(directory.path().to_str().unwrap());
