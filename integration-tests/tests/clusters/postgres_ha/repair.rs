@@ -33,6 +33,52 @@ fn an_empty_member_never_replaces_the_database() {
     ]);
 }
 
+#[test]
+fn a_client_of_the_wal_confirms_no_commit() -> Result<()> {
+    let database = Database::start(3)?;
+    let primary = database.primary()?;
+    let mut standbys = database.members()?;
+    standbys.retain(|member| member.name != primary.name);
+    let signal = |command| {
+        standbys.iter().try_for_each(|standby| {
+            standby
+                .host
+                .docker(&[command, &standby.container()?])?
+                .success()
+                .map(drop)
+        })
+    };
+    database.query("CREATE TABLE confirmed ()")?;
+    signal("pause")?;
+    let ask = |query| primary.exec(&["psql", "app", "-Atc", query]);
+    wait_until(LATER, "Patroni without a standby", || {
+        Ok(primary
+            .logs()?
+            .contains("No standbys available")
+            .then_some(()))
+    })?;
+    let client = "mkdir /tmp/wal; timeout 9 pg_receivewal --synchronous -D /tmp/wal >/dev/null 2>&1 & sleep 3";
+    primary.exec(&["sh", "-c", client])?;
+    ensure!(
+        ask("SELECT sync_state FROM pg_stat_replication WHERE application_name = 'pg_receivewal'")?
+            == "async"
+    );
+    ensure!(
+        primary
+            .exec(&[
+                "timeout",
+                "3",
+                "psql",
+                "app",
+                "-c",
+                "INSERT INTO confirmed DEFAULT VALUES"
+            ])
+            .is_err()
+    );
+    signal("unpause")?;
+    database.wait_until_healthy()
+}
+
 /// After each scenario, all members must be healthy, and no acknowledged row may be lost.
 fn check(scenarios: &[Scenario]) {
     let database = Database::start(4).unwrap();
