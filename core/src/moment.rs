@@ -1,6 +1,7 @@
 //! Reads and writes timestamps in RFC 3339, as engines, files and people use them.
 
 mod ago;
+mod typed;
 
 use time::format_description::StaticFormatDescription;
 use time::macros::{datetime, format_description};
@@ -8,6 +9,7 @@ use time::parsing::Parsed;
 use time::{Date, OffsetDateTime, Time, UtcOffset};
 
 pub use ago::ago;
+pub use typed::{UnclearTime, typed};
 
 /// How Docker writes timestamps: always with nine digits.
 const NANOSECONDS: StaticFormatDescription =

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use swarmlet_core::moment::nanoseconds;
+use swarmlet_core::moment::typed;
 
 use super::duration;
 
@@ -24,7 +24,7 @@ pub(crate) fn tail(text: &str) -> Result<Tail, String> {
         .map_err(|_| format!("invalid number of lines {text:?}: expected a whole number or all"))
 }
 
-/// Parses a time: RFC 3339, a date, seconds since 1970, or a duration before now.
+/// Parses a time: RFC 3339, as PostgreSQL prints it, a date, seconds since 1970, or a duration before now.
 ///
 /// # Errors
 /// A message that names the invalid text.
@@ -34,7 +34,7 @@ pub(crate) fn moment(text: &str) -> Result<u64, String> {
 }
 
 fn at(text: &str, now: Duration) -> Result<u64, String> {
-    if let Some(moment) = nanoseconds(text) {
+    if let Some(moment) = typed(text).map_err(|unclear| unclear.to_string())? {
         return Ok(moment);
     }
     // Seconds since 1970 are a plain number with at most nine decimal places.
