@@ -283,6 +283,7 @@ fn deployment() -> Deployment {
         files: Vec::new(),
         applied: Vec::new(),
         completed: Vec::new(),
+        first_start: None,
     }
 }
 

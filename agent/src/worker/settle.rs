@@ -202,6 +202,9 @@ impl Worker {
                         return;
                     }
                 }
+                if entry.status.state < TaskState::Starting {
+                    entry.started_after = Some(now());
+                }
                 entry.advance(TaskState::Starting, "starting", None, now());
             }
             Step::Inspect | Step::Stop | Step::Remove => {}

@@ -68,6 +68,8 @@ pub(super) struct Entry {
     pub(super) group: Group,
     /// Whether the container must be inspected before the next decision.
     pub(super) look: bool,
+    /// When this agent first began to start the task.
+    pub(super) started_after: Option<Timestamp>,
     /// Whether everything needed for a start is there.
     prepared: bool,
     /// The step that is running.
@@ -114,6 +116,7 @@ impl Entry {
             container: None,
             group: Group::default(),
             look: true,
+            started_after: None,
             prepared: false,
             step: None,
             retry_at: None,
@@ -154,6 +157,7 @@ impl Entry {
                 ports: Vec::new(),
             },
             look: container.is_none(),
+            started_after: None,
             prepared: false,
             step: None,
             retry_at: None,

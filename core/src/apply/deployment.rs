@@ -274,6 +274,7 @@ impl<'a> Applying<'a> {
                 false => Provenance::default(),
             },
             started_at: self.change.at,
+            first_start: None,
             ended_at: None,
             state: DeploymentState::Running,
             failure: None,

@@ -17,6 +17,7 @@ mod cluster;
 mod deployment;
 mod failure;
 mod file;
+mod first_start;
 mod format_1;
 mod gate;
 mod history;

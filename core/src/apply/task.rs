@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::{
-    Change, Outcome, Rejection, failure, host_path, operation, release, restarts, slot_data, volume,
+    Change, Outcome, Rejection, failure, first_start, host_path, operation, release, restarts,
+    slot_data, volume,
 };
 use crate::changed::Changed;
 use crate::command::NewTask;
@@ -292,6 +293,7 @@ pub(super) fn report(
         changed.extend(restarts::note(state, change, id, &before));
         changed.extend(slot_data::note(state, id));
         changed.extend(host_path::note(state, id));
+        changed.extend(first_start::note(state, id, &before));
     }
     Ok(changed)
 }

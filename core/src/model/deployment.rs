@@ -25,6 +25,8 @@ pub struct Deployment {
     pub provenance: Provenance,
     /// When the cluster accepted it.
     pub started_at: Timestamp,
+    /// The last moment before its first step or task started, by the clock of that node: see [`before`](Self::before).
+    pub first_start: Option<Timestamp>,
     /// When it got its verdict.
     pub ended_at: Option<Timestamp>,
     /// Its state.
@@ -56,6 +58,20 @@ impl Deployment {
 
     /// The maximum number of changes in one deployment.
     pub const MAX_CHANGES: u32 = 5_000;
+
+    /// The first schema with [`first_start`](Self::first_start).
+    pub(crate) const FIRST_START_SCHEMA: u32 = 7;
+
+    /// The latest time at which none of its steps and tasks is known to have run.
+    #[must_use]
+    pub fn before(&self) -> Timestamp {
+        self.first_start.unwrap_or(self.before_acceptance())
+    }
+
+    /// The clock of a database may be behind that of the cluster.
+    pub(crate) fn before_acceptance(&self) -> Timestamp {
+        self.started_at.before(Duration::from_secs(1))
+    }
 
     /// The specification that a service had once the deployment was applied.
     #[must_use]

@@ -402,6 +402,9 @@ pub struct ContainerStatus {
     /// clock. The container may have continued.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub memory_kill: Option<Timestamp>,
+    /// The last moment before the node began to start the task, by the node's clock. `None` if the node does not know it.
+    #[serde(skip)]
+    pub started_after: Option<Timestamp>,
     /// How often the node has started the task again without a new task, for example after a restart of the engine.
     #[serde(skip_serializing_if = "is_zero")]
     pub restarts: u32,

@@ -237,6 +237,11 @@ pub fn without_early_facts(state: &State, status: &TaskStatus) -> TaskStatus {
     {
         container.restarts = 0;
     }
+    if let Some(container) = &mut status.container
+        && !crate::rules::is_in_force(state, crate::model::Deployment::FIRST_START_SCHEMA)
+    {
+        container.started_after = None;
+    }
     if !crate::rules::is_in_force(state, SIDECAR_VOLUMES.schema) {
         let sidecars = status.container.iter_mut().flat_map(|it| &mut it.sidecars);
         sidecars.for_each(|it| it.has_image_volumes = false);

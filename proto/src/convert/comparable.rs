@@ -206,6 +206,9 @@ const LATER: &[(u32, &Path)] = &[
     (3, &[4, 9, 380, 7, 1, 5]),
     (3, &[4, 9, 380, 7, 2, 5]),
     (3, &[4, 9, 380, 9, 5]),
+    // deployments.first_start_ms and tasks.status.container.started_after_ms. They are set only once schema 7 is in use.
+    (7, &[900, 1220]),
+    (7, &[5, 12, 5, 1220]),
     // deployments.provenance and images.built_by
     (3, &[900, 30]),
     (3, &[230, 6]),

@@ -33,7 +33,7 @@ mirrored!(Aim {
 
 record!(Deployment {
     id, stack, number, user, provenance, state, failure, restores, rolls_back, services, others, files, applied, completed;
-    started_at = started_at_ms, ended_at = ended_at_ms, patience = patience_ns
+    started_at = started_at_ms, ended_at = ended_at_ms, first_start = first_start_ms, patience = patience_ns
 });
 record!(Provenance { commit, is_dirty, message; began_at = began_at_ms });
 settings!(Provenance);

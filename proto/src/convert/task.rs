@@ -140,7 +140,7 @@ record!(ContainerStatus {
     sidecars,
     restarts,
     probed;
-    memory_kill = memory_kill_ms
+    memory_kill = memory_kill_ms, started_after = started_after_ms
 });
 record!(VolumeFiles {
     above_empty_mount,

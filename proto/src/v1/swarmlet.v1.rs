@@ -3639,6 +3639,9 @@ pub struct ContainerStatus {
     /// When the node last noticed that a process was killed for lack of memory.
     #[prost(uint64, optional, tag = "7")]
     pub memory_kill_ms: ::core::option::Option<u64>,
+    /// By the node's clock.
+    #[prost(uint64, optional, tag = "1220")]
+    pub started_after_ms: ::core::option::Option<u64>,
     #[prost(enumeration = "PrimaryClaim", optional, tag = "600")]
     pub primary_claim: ::core::option::Option<i32>,
     #[prost(uint32, tag = "590")]
@@ -11545,6 +11548,9 @@ pub struct Deployment {
     /// Schema 3.
     #[prost(message, optional, tag = "30")]
     pub provenance: ::core::option::Option<Provenance>,
+    /// Schema 7.
+    #[prost(uint64, optional, tag = "1220")]
+    pub first_start_ms: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Provenance {

@@ -74,7 +74,7 @@ pub(super) static MESSAGES: &[&[(u32, Rule)]] = &[
     &[(1, Shown), (2, Message(68)), (3, Message(19))], // ListTasksResponse
     &[(1, Shown), (2, Shown), (3, Shown), (4, Shown), (5, Shown), (6, Shown), (7, Message(19)), (8, Message(16)), (9, Shown), (10, Shown), (11, Shown), (12, Message(69)), (13, Message(76)), (14, Message(75)), (15, Shown), (20, Shown), (31, Shown), (100, Values(&Shown)), (120, Shown), (400, Message(74)), (490, Shown), (600, Message(6)), (630, Shown), (670, Shown), (700, Shown), (1100, Shown), (1140, Shown)], // Task
     &[(1, Shown), (2, Shown), (3, Prose), (4, Prose), (5, Message(70)), (6, Message(73))], // TaskStatus
-    &[(1, Shown), (2, Shown), (3, Shown), (4, Shown), (5, Shown), (6, Message(72)), (7, Shown), (300, Message(71)), (400, Shown), (401, Shown), (590, Shown), (600, Shown)], // ContainerStatus
+    &[(1, Shown), (2, Shown), (3, Shown), (4, Shown), (5, Shown), (6, Message(72)), (7, Shown), (300, Message(71)), (400, Shown), (401, Shown), (590, Shown), (600, Shown), (1220, Shown)], // ContainerStatus
     &[(1, Shown), (2, Shown), (3, Shown), (4, Shown), (5, Shown)], // SidecarStatus
     &[(1, Shown), (2, Shown), (3, Shown), (4, Shown)], // Probed
     &[(1, Shown), (2, Shown), (3, Shown), (4, Shown)], // TaskPort
@@ -83,7 +83,7 @@ pub(super) static MESSAGES: &[&[(u32, Rule)]] = &[
     &[(1, Shown), (2, Shown), (3, Shown), (4, Shown), (990, Shown)], // RestartHistory
     &[(1, Message(78))], // ListDeploymentsResponse
     &[(1, Message(79)), (2, Values(&Prose))], // DeploymentView
-    &[(1, Shown), (2, Shown), (3, Shown), (4, Shown), (5, Shown), (6, Shown), (7, Shown), (8, Message(85)), (9, Shown), (10, Shown), (11, Shown), (12, Message(0)), (14, Message(86)), (15, Shown), (16, Message(0)), (30, Message(80))], // Deployment
+    &[(1, Shown), (2, Shown), (3, Shown), (4, Shown), (5, Shown), (6, Shown), (7, Shown), (8, Message(85)), (9, Shown), (10, Shown), (11, Shown), (12, Message(0)), (14, Message(86)), (15, Shown), (16, Message(0)), (30, Message(80)), (1220, Shown)], // Deployment
     &[(1, Shown), (2, Shown), (3, Shown), (4, Shown)], // Provenance
     &[(1, Message(82)), (3, Shown)], // ListStacksResponse
     &[(1, Shown), (2, Shown), (3, Shown), (4, Shown), (5, Shown), (6, Shown), (7, Message(83)), (8, Message(84)), (9, Shown)], // StackInstance

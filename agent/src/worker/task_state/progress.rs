@@ -149,6 +149,9 @@ impl Entry {
         let ejected = self.is_ejected();
         let memory_kill = self.memory_kill(&container, now);
         let before = self.status.container.take();
+        let started_after = before
+            .as_ref()
+            .map_or(self.started_after, |before| before.started_after);
         let before = before.filter(|before| before.id == container.id && container.is_running());
         let same_run = before.as_ref().filter(|before| before.pid == container.pid);
         let primary_claim = same_run.and_then(|before| before.primary_claim);
@@ -175,6 +178,7 @@ impl Entry {
             volume_files: container.volume_files.clone(),
             probed,
             memory_kill,
+            started_after,
             restarts: self.attempt,
             sidecars: Vec::new(),
         });

@@ -1,4 +1,5 @@
 mod advice;
+mod first_start;
 mod gates;
 mod history;
 mod marks;

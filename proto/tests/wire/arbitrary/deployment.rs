@@ -137,6 +137,7 @@ pub(crate) fn deployment() -> impl Strategy<Value = Deployment> {
                 user: new.user,
                 provenance: new.provenance,
                 started_at,
+                first_start: ended_at.map(|_| started_at),
                 ended_at,
                 state,
                 failure,

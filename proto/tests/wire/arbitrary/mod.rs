@@ -277,6 +277,7 @@ fn task_status() -> impl Strategy<Value = TaskStatus> {
                     unbound,
                     probed,
                     memory_kill,
+                    started_after: memory_kill.map(|at| Timestamp(at.0 / 2)),
                     restarts: pid % 3,
                     primary_claim: primary::CLAIMS.get(pid as usize % 4).copied(),
                 }
