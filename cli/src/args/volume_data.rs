@@ -5,11 +5,12 @@ use std::time::Duration;
 
 use clap::builder::{NonEmptyStringValueParser, PathBufValueParser, TypedValueParser};
 use clap::{Args, Subcommand};
-use swarmlet_core::model::Location;
+use swarmlet_core::model::{Location, Timestamp};
+use swarmlet_core::moment::typed;
 use swarmlet_core::wal::Target;
 
 use super::WaitFlags;
-use crate::values::duration;
+use crate::values::{duration, moment};
 
 /// Commands on the data of volumes.
 #[derive(Debug, Subcommand)]
@@ -86,22 +87,38 @@ pub(crate) struct SavedVolume {
     pub(crate) set: Option<String>,
     /// Use the state at this time, such as 10m, 2026-11-23T12:00:00Z or latest
     ///
-    /// It needs `x-backup: postgres-continuous`. 10m means 10 minutes ago. The default time zone is UTC.
+    /// It needs `x-backup: postgres-continuous`. 10m means 10 minutes ago. Times from psql and from the log of
+    /// PostgreSQL work too. The default time zone is UTC.
     #[arg(long, value_name = "TIME", value_parser = target, conflicts_with = "set", help_heading = "The backup")]
-    pub(crate) at: Option<Target>,
+    pub(crate) at: Option<ExactTarget>,
     /// File that contains the backup key, for a backup of another cluster
     #[arg(long, value_name = "PATH", help_heading = "The backup")]
     pub(crate) key_file: Option<PathBuf>,
 }
 
-fn target(text: &str) -> Result<Target, String> {
+/// The value of `--at`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct ExactTarget {
+    pub(crate) target: Target,
+    /// The microseconds that follow its time.
+    pub(crate) extra_us: u32,
+}
+
+fn target(text: &str) -> Result<ExactTarget, String> {
     if text == "latest" {
-        return Ok(Target::Latest);
+        return Ok(ExactTarget {
+            target: Target::Latest,
+            extra_us: 0,
+        });
     }
-    let nanoseconds = crate::values::moment(text).map_err(|error| format!("{error}, or latest"))?;
-    Ok(Target::Time(swarmlet_core::model::Timestamp(
-        nanoseconds / 1_000_000,
-    )))
+    let microseconds = match typed(text).map_err(|unclear| unclear.to_string())? {
+        Some(nanoseconds) => nanoseconds / 1000,
+        None => moment(text).map_err(|error| format!("{error}, or latest"))? / 1000,
+    };
+    Ok(ExactTarget {
+        target: Target::Time(Timestamp(microseconds / 1000)),
+        extra_us: u32::try_from(microseconds % 1000).unwrap_or_default(),
+    })
 }
 
 /// How a backup becomes the files of a volume.

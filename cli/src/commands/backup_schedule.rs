@@ -39,7 +39,10 @@ pub(crate) async fn run(command: BackupsCommand, client: &Client) -> Result<()> 
             let answer = call(client.backup_schedules().request_backup(request)).await?;
             match args.detach {
                 true => Ok(print("Backup requested.\n")?),
-                false => wait(client, Timestamp(answer.set_ms)).await,
+                false => {
+                    wait(client, Timestamp(answer.set_ms)).await?;
+                    wait_for_bases(client).await
+                }
             }
         }
     }
@@ -235,6 +238,36 @@ async fn wait(client: &Client, wanted: Timestamp) -> Result<()> {
             (None, Some(_)) => return Ok(()),
             (None, None) => tokio::time::sleep(POLL).await,
         }
+    }
+}
+
+/// Waits until each continuous backup has a base. A set has only its dump.
+async fn wait_for_bases(client: &Client) -> Result<()> {
+    let mut waiting = None;
+    loop {
+        let request = v1::InspectBackupsRequest::default();
+        let answer =
+            repeat(async || call(client.backup_schedules().inspect_backups(request)).await).await?;
+        let Some(schedule) = answer.schedule.filter(|_| !answer.without_base.is_empty()) else {
+            return Ok(());
+        };
+        let (schedule, now): (BackupSchedule, _) = (read(schedule)?, Timestamp(answer.now_ms));
+        let (since, _) = waiting.get_or_insert_with(|| {
+            (now, Wait::open("the base of a continuous backup, which continues if you interrupt this command"))
+        });
+        for (name, runs) in &answer.without_base {
+            let is_stopped = !runs && now.since(*since) > swarmlet_core::wal::FAILING_AFTER;
+            let obstacle = schedule
+                .wal_of(name)
+                .and_then(|status| status.base_obstacle(*since, now));
+            if let Some(reason) = is_stopped
+                .then_some("its database does not run: start it")
+                .or(obstacle)
+            {
+                bail!("the backup set is stored, but volume {name} has no base for --at: {reason}");
+            }
+        }
+        tokio::time::sleep(POLL).await;
     }
 }
 

@@ -108,10 +108,11 @@ fn request(saved: &SavedVolume) -> Result<v1::RestoreVolumeRequest> {
         location,
         set: saved.set.clone(),
         key: key.transpose()?,
-        at: saved.at.map(|target| match target {
+        at: saved.at.map(|at| match at.target {
             Target::Latest => At::Latest(true),
             Target::Time(time) => At::TimeMs(time.0),
         }),
+        extra_us: saved.at.map_or(0, |at| at.extra_us),
         can_choose: true,
         is_set_implied: saved.set.is_none(),
         ..v1::RestoreVolumeRequest::default()

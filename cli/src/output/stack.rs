@@ -88,9 +88,6 @@ impl Row for StackRow {
     }
 }
 
-/// The clock of a database may be behind that of the leader.
-const CLOCK_MARGIN: std::time::Duration = std::time::Duration::from_secs(1);
-
 /// One line of `stack history`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "PascalCase")]
@@ -98,9 +95,11 @@ pub(crate) struct DeploymentRow {
     number: u32,
     started_at: Timestamp,
     ended_at: Option<Timestamp>,
-    /// A time for `volume restore --at` at which it had changed nothing.
+    /// The moment before its first step or task started.
     before: Timestamp,
-    /// Whether the table has that time.
+    /// Whether `volume restore --at` can reach that time.
+    pub(crate) restorable: bool,
+    /// Whether the table has a column for that time.
     #[serde(skip)]
     pub(crate) shows_before: bool,
     user: String,
@@ -138,7 +137,8 @@ impl DeploymentRow {
             number: one.number,
             started_at: one.started_at,
             ended_at: one.ended_at,
-            before: one.started_at.before(CLOCK_MARGIN),
+            before: one.before(),
+            restorable: false,
             shows_before: false,
             user: one.user.clone(),
             state: one.state.to_string(),
@@ -188,7 +188,13 @@ impl Row for DeploymentRow {
             format!("{:.12}{dirty}", self.commit),
             cut(subject.to_owned(), MESSAGE_WIDTH),
         ];
-        cells.extend(self.shows_before.then(|| self.before.to_string()));
+        if self.shows_before {
+            cells.push(if self.restorable {
+                self.before.to_string()
+            } else {
+                "not restorable".to_owned()
+            });
+        }
         cells
     }
 

@@ -46,6 +46,8 @@ pub(crate) struct ShownVolume {
     /// The times that its continuous backup can restore.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     restorable: Vec<RestorableRange>,
+    #[serde(skip)]
+    has_continuous_backup: bool,
 }
 
 impl VolumeUsers {
@@ -93,6 +95,7 @@ impl VolumeUsers {
         let wal = self.wal.iter().find(|status| status.volume == name);
         ShownVolume {
             restorable: wal.map(|status| status.ranges.clone()).unwrap_or_default(),
+            has_continuous_backup: wal.is_some(),
             last_backup_age_seconds: backup.map(|it| self.now.since(it.at).as_secs()),
             state: word.to_owned(),
             other_copies,
@@ -136,16 +139,21 @@ impl ShownVolume {
         age.map(|age| ago(age) + " ago").unwrap_or_default()
     }
 
-    /// How far back and how recent a restore can be; empty without a continuous backup.
+    /// The newest range of times that can all be restored; empty without a continuous backup.
     pub(crate) fn restorable(&self) -> String {
-        let Some((first, last)) = self.restorable.first().zip(self.restorable.last()) else {
-            return String::new();
-        };
-        let parts = match self.restorable.len() {
-            1 => String::new(),
-            ranges => format!(", in {ranges} ranges"),
-        };
-        format!("{} to {}{parts}", first.from, last.to)
+        match self.restorable.split_last() {
+            None if self.has_continuous_backup => "no base yet".to_owned(),
+            None => String::new(),
+            Some((last, [])) => format!("{} to {}", last.from, last.to),
+            Some((last, earlier)) => {
+                format!(
+                    "{} to {}, and {}",
+                    last.from,
+                    last.to,
+                    super::counted(earlier.len(), "earlier range")
+                )
+            }
+        }
     }
 
     /// Whether the data is on the node with this host name or identifier.

@@ -82,7 +82,7 @@ fn volume_table(
                     @if let Some(backup) = &shown.volume.last_backup {
                         (view.ago(backup.at)) ", " (bytes(backup.bytes)) small { (backup.location) }
                     } @else { (state(Level::Busy, "none known")) }
-                    @if !shown.restorable().is_empty() { small { "Restorable from " (shown.restorable()) } }
+                    @if !shown.restorable().is_empty() { small { "Restorable: " (shown.restorable()) } }
                 }
                 td { a href={ "hosts/" (shown.volume.node) } { (shown.volume.hostname) } }
                 td { @for name in &shown.services { a href={ "services/" (name) } { (name) } " " } }

@@ -26,7 +26,7 @@ pub struct WalStatus {
     pub base_failure: Option<WalProblem>,
     /// The latest gap in the WAL.
     pub gap: Option<WalProblem>,
-    /// The last time that is archived before that gap.
+    /// The last time that can be restored before that gap, and before those that it has followed within a day.
     #[serde(skip)]
     pub gap_after: Timestamp,
     /// The latest restore that could not bring the latest state back.

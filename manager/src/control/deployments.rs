@@ -75,6 +75,13 @@ impl ControlService {
         };
         match request.start {
             Some(start) => {
+                warnings.extend(uncovered_migration(
+                    &state,
+                    &id,
+                    &request.stack,
+                    &changes,
+                    self.raft.now(),
+                ));
                 let new = new_deployment(
                     id.clone(),
                     request.stack,
@@ -276,6 +283,27 @@ impl ControlService {
         }
         Ok(())
     }
+}
+
+/// The warnings if a continuous backup cannot undo the migration of a deployment with these last changes.
+fn uncovered_migration(
+    state: &State,
+    id: &DeploymentId,
+    stack: &str,
+    changes: &[StackChange],
+    now: Timestamp,
+) -> Vec<String> {
+    let staged = state.staged(id).into_iter().flat_map(|one| &one.changes);
+    let wanted = staged.chain(changes).filter_map(|change| match change {
+        StackChange::PutService { spec, .. } => Some(&**spec),
+        _ => None,
+    });
+    Vec::from_iter(swarmlet_core::wal::uncovered_migration(
+        state,
+        stack,
+        &Vec::from_iter(wanted),
+        now,
+    ))
 }
 
 /// The name of the secret or config to which a change gives another content.

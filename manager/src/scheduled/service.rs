@@ -268,6 +268,7 @@ impl ScheduleService {
             marked: backup_schedule::planned(&state).into_keys().collect(),
             unmarked,
             created_directory: false,
+            without_base: swarmlet_core::wal::without_base(&state),
             is_retention_paused: is_being_read(&state, self.0.now()),
         })
     }

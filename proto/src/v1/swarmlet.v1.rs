@@ -5596,6 +5596,12 @@ pub struct BackupScheduleResponse {
     /// Whether ConfigureBackups has created the directory of the destination.
     #[prost(bool, tag = "660")]
     pub created_directory: bool,
+    /// The continuous backups that need a base, and whether their databases run.
+    #[prost(btree_map = "string, bool", tag = "1220")]
+    pub without_base: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        bool,
+    >,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RequestBackupRequest {}
@@ -22592,6 +22598,9 @@ pub struct RestoreVolumeRequest {
     /// `set` comes from a question, and not from the user's command.
     #[prost(bool, tag = "701")]
     pub is_set_implied: bool,
+    /// The microseconds that follow time_ms.
+    #[prost(uint32, tag = "1220")]
+    pub extra_us: u32,
     /// No backup is read: the volume gets the files that only its copy on this node has.
     #[prost(string, optional, tag = "704")]
     pub missing_from: ::core::option::Option<::prost::alloc::string::String>,

@@ -32,10 +32,17 @@ pub(super) async fn history(args: StackHistoryArgs, client: &Client) -> Result<(
         .await
         .ok()
         .flatten();
-    let can_rewind = schedule.is_some_and(|(schedule, _)| !schedule.wal.is_empty());
+    let schedule = schedule.filter(|(schedule, _)| !schedule.wal.is_empty());
+    let services = match schedule {
+        Some(_) => services_of(client, &stack).await?,
+        None => Vec::new(),
+    };
     let rows = history.iter().map(|(one, fields)| {
         let mut row = DeploymentRow::new(one, fields, now());
-        row.shows_before = can_rewind;
+        if let Some((schedule, now)) = &schedule {
+            (row.shows_before, row.restorable) =
+                (true, schedule.reaches(&services, one.before(), *now));
+        }
         row
     });
     print(&list(&rows.collect::<Vec<_>>(), Style::of(&args.printed))?)?;

@@ -64,22 +64,23 @@ pub(super) fn needless(state: &State, name: &str, backup_at: Option<Timestamp>) 
 /// Why a restore must say which state it means.
 pub(super) fn lacks_time(state: &State, name: &str) -> Option<String> {
     let is_archived = wal::archived(state).contains(&backup_name(state, name));
-    let ranges = wal::status(state, name).and_then(|status| status.ranges.split_last());
-    let range = ranges.map_or(String::new(), |(last, earlier)| {
-        let earlier = earlier
-            .iter()
-            .map(|range| format!(" from {} to {}, or", range.from, range.to));
-        format!(
-            "{} from {} on, or a duration such as 10m",
-            String::from_iter(earlier),
-            last.from
-        )
+    let ranges = wal::status(state, name).into_iter().flat_map(|status| {
+        status.ranges.iter().map(|range| {
+            if status.open_range() == Some(range) {
+                format!("{} on", range.from)
+            } else {
+                format!("{} to {}", range.from, range.to)
+            }
+        })
     });
+    let advice = match Vec::from_iter(ranges).join(", or from ").as_str() {
+        "" => "its continuous backup has no base for --at:".to_owned(),
+        ranges => format!(
+            "the latest state of its continuous backup has any mistake too: pass --at with a time from {ranges}; or"
+        ),
+    };
     (is_archived && wal::has_data(state, name)).then(|| {
-        format!(
-            "volume {name} still has its data, and the latest state of its continuous backup has any mistake too: pass --at \
-             with a time{range}; or pass --set with a set from `swarmlet cluster backups ls`"
-        )
+        format!("volume {name} still has its data, and {advice} pass --set with a set from `swarmlet cluster backups ls`")
     })
 }
 

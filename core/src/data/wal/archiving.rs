@@ -14,6 +14,9 @@ pub const ANCHOR_BYTES: usize = 512;
 /// After this many segments, the database is asked again.
 const MAX_TRANSFERS: usize = 64;
 
+/// The clocks of two members may differ, and a failover must not end their archive.
+const CLOCK_TOLERANCE: Duration = Duration::from_secs(300);
+
 /// What a primary says about its WAL.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Probe {
@@ -37,10 +40,16 @@ pub struct Probe {
     pub files: BTreeSet<String>,
 }
 
-/// The output of a probe lacks this value.
+/// Why the output of a probe gives nothing to archive.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("the database has not reported a valid {0}")]
-pub struct InvalidProbe(&'static str);
+pub enum InvalidProbe {
+    /// It lacks this value.
+    #[error("the database has not reported a valid {0}")]
+    Lacks(&'static str),
+    /// No replay could pass the WAL that the database writes now.
+    #[error("continuous backups do not work with this database: {0}")]
+    Unsupported(String),
+}
 
 /// Why an archive cannot continue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -51,6 +60,8 @@ pub enum Discontinuity {
     OtherHistory,
     /// The database has deleted WAL that is not archived.
     Recycled,
+    /// The archive claims times that are still to come. They would stand in for the WAL of those times.
+    AheadOfClock,
 }
 
 /// Bytes of a file in `pg_wal`.
@@ -83,6 +94,9 @@ impl Discontinuity {
                 Some("the database has returned to an earlier state, or continues another history")
             }
             Self::Recycled => Some("the database has deleted WAL before it was archived"),
+            Self::AheadOfClock => Some(
+                "the database's clock has gone back, or swarmlet 0.6.0 has misread its time zone",
+            ),
         }
     }
 }
@@ -97,8 +111,15 @@ impl FromStr for Probe {
                 .lines()
                 .filter_map(move |line| line.strip_prefix(key)?.strip_prefix(' '))
         };
-        let text = |key| values(key).next().ok_or(InvalidProbe(key));
-        let number = |key| text(key)?.parse::<u64>().map_err(|_| InvalidProbe(key));
+        let text = |key| values(key).next().ok_or(InvalidProbe::Lacks(key));
+        if let Ok(reason) = text("unsupported") {
+            return Err(InvalidProbe::Unsupported(reason.to_owned()));
+        }
+        let number = |key| {
+            text(key)?
+                .parse::<u64>()
+                .map_err(|_| InvalidProbe::Lacks(key))
+        };
         let ancestor = |line: &str| {
             let (timeline, position) = line.split_once(' ')?;
             Some((timeline.parse().ok()?, position.parse().ok()?))
@@ -106,21 +127,21 @@ impl FromStr for Probe {
         let ancestors: Option<_> = values("ancestor").map(ancestor).collect();
         let segment_bytes = number("segment")?;
         if !(segment_bytes.is_power_of_two() && (1 << 20..=1 << 30).contains(&segment_bytes)) {
-            return Err(InvalidProbe("segment"));
+            return Err(InvalidProbe::Lacks("segment"));
         }
         Ok(Self {
             system: text("system")?
                 .parse::<i64>()
-                .map_err(|_| InvalidProbe("system"))?
+                .map_err(|_| InvalidProbe::Lacks("system"))?
                 .cast_unsigned(),
             timeline: u32::from_str_radix(text("timeline")?, 16)
-                .map_err(|_| InvalidProbe("timeline"))?,
+                .map_err(|_| InvalidProbe::Lacks("timeline"))?,
             flushed: number("flushed")?.min(u64::MAX >> 1),
             complete_at: Timestamp(number("complete")?),
             read_at: Timestamp(number("read")?),
             segment_bytes,
             directory: text("directory")?.to_owned(),
-            ancestors: ancestors.ok_or(InvalidProbe("ancestor"))?,
+            ancestors: ancestors.ok_or(InvalidProbe::Lacks("ancestor"))?,
             files: values("file").map(str::to_owned).collect(),
         })
     }
@@ -156,6 +177,9 @@ impl Probe {
     ) -> Result<Vec<Transfer>, Discontinuity> {
         if cursor.system != self.system || archive.segment_bytes != self.segment_bytes {
             return Err(Discontinuity::OtherDatabase);
+        }
+        if cursor.time.since(self.read_at) > CLOCK_TOLERANCE {
+            return Err(Discontinuity::AheadOfClock);
         }
         let (mut timeline, mut position) = (
             cursor.timeline,

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::time::Duration;
 
 use super::names::{ArchiveId, Base, Fork, Object, Piece};
 use crate::backup_sets::Entry;
@@ -14,6 +15,8 @@ const MAX_RANGES: usize = 10;
 #[derive(Debug, Clone, Default)]
 pub struct Catalog {
     pub(super) archives: BTreeMap<ArchiveId, BTreeSet<Object>>,
+    /// How far the times in the names of an archive's pieces are ahead: see `misdated.rs`.
+    pub(super) leads: BTreeMap<ArchiveId, Duration>,
 }
 
 /// The state that a user asks for.
@@ -38,6 +41,8 @@ pub struct Recovery {
     pub history: Option<Fork>,
     /// The replay stops here.
     pub target: Target,
+    /// The microseconds that follow the time of the target. Several commits can share a millisecond.
+    pub extra_us: u32,
     /// The time of the resulting state.
     pub time: Timestamp,
     /// Whether the archive has pieces that do not follow these.
@@ -56,13 +61,17 @@ impl Catalog {
     #[must_use]
     pub fn new(entries: impl IntoIterator<Item = Entry>) -> Self {
         let mut catalog = Self::default();
-        for (archive, object) in entries
-            .into_iter()
-            .filter_map(|entry| ArchiveId::parse_path(&entry.name))
-        {
-            catalog.archives.entry(archive).or_default().insert(object);
+        for entry in entries {
+            catalog.add(&entry.name);
         }
         catalog
+    }
+
+    /// Adds one name of such a listing.
+    pub fn add(&mut self, name: &str) {
+        if let Some((archive, object)) = ArchiveId::parse_path(name) {
+            self.archives.entry(archive).or_default().insert(object);
+        }
     }
 
     /// The number of its objects.
@@ -183,12 +192,22 @@ impl Catalog {
     /// The replay of the newest state that can be reached.
     #[must_use]
     pub fn newest(&self) -> Option<Recovery> {
-        self.archives.keys().rev().find_map(|archive| {
-            let replays = self
-                .bases(*archive)
-                .filter_map(|base| self.replay(*archive, base, Target::Latest));
-            replays.max_by_key(|recovery| (!recovery.has_gap, recovery.time))
-        })
+        let mut archives = self.archives.keys().rev();
+        archives.find_map(|archive| self.newest_in(*archive))
+    }
+
+    pub(super) fn newest_in(&self, archive: ArchiveId) -> Option<Recovery> {
+        let mut best: Option<Recovery> = None;
+        let bases = self.bases(archive).rev();
+        for recovery in bases.filter_map(|base| self.replay(archive, base, Target::Latest)) {
+            if !recovery.has_gap {
+                return Some(recovery);
+            }
+            best = best
+                .filter(|best| best.time >= recovery.time)
+                .or(Some(recovery));
+        }
+        best
     }
 
     /// Whether nothing is known of a later state.
@@ -200,11 +219,11 @@ impl Catalog {
     /// When the database was last seen.
     #[must_use]
     pub fn last_check(&self) -> Option<Timestamp> {
-        let pieces = self
-            .archives
-            .keys()
-            .flat_map(|archive| self.pieces(*archive));
-        pieces.map(|piece| piece.time).max()
+        let times = self.archives.keys().flat_map(|&archive| {
+            let pieces = self.pieces(archive, 0, 0);
+            pieces.map(move |piece| piece.time.before(self.lead(archive)))
+        });
+        times.max()
     }
 
     /// The newest base from which the WAL leads to a cursor.
@@ -239,8 +258,21 @@ impl Catalog {
         Vec::from_iter(bases).into_iter()
     }
 
-    fn pieces(&self, archive: ArchiveId) -> impl Iterator<Item = Piece> {
-        let objects = self.archives.get(&archive).into_iter().flatten();
+    /// The pieces from a position on.
+    pub(super) fn pieces(
+        &self,
+        archive: ArchiveId,
+        timeline: u32,
+        start: u64,
+    ) -> impl DoubleEndedIterator<Item = Piece> {
+        let first = Object::Piece(Piece {
+            timeline,
+            start,
+            end: 0,
+            time: Timestamp(0),
+        });
+        let objects = self.archives.get(&archive).into_iter();
+        let objects = objects.flat_map(move |objects| objects.range(first..));
         objects.filter_map(|object| match object {
             Object::Piece(piece) => Some(*piece),
             _ => None,
@@ -261,14 +293,24 @@ impl Catalog {
         }
     }
 
-    fn ranges_of(&self, archive: ArchiveId) -> impl Iterator<Item = RestorableRange> {
-        self.bases(archive).filter_map(move |base| {
-            let to = self.replay(archive, base, Target::Latest)?.time;
-            Some(RestorableRange {
-                from: base.time,
-                to,
-            })
-        })
+    /// A base on the way of an earlier one adds no time. To follow each would take seconds for some months of WAL.
+    fn ranges_of(&self, archive: ArchiveId) -> Vec<RestorableRange> {
+        let (mut ranges, mut followed) = (Vec::new(), None::<Recovery>);
+        for base in self.bases(archive) {
+            let is_on_the_way = followed.as_ref().is_some_and(|earlier| {
+                let has_end = |last: &Piece| (base.timeline, base.end) <= (last.timeline, last.end);
+                (earlier.base.time..=earlier.time).contains(&base.time)
+                    && earlier.pieces.last().is_some_and(has_end)
+            });
+            if !is_on_the_way && let Some(recovery) = self.replay(archive, base, Target::Latest) {
+                ranges.push(RestorableRange {
+                    from: base.time,
+                    to: recovery.time,
+                });
+                followed = Some(recovery);
+            }
+        }
+        ranges
     }
 
     /// Follows the WAL from a base until it has the target. `None` if it ends earlier, or before the base does.
@@ -284,12 +326,14 @@ impl Catalog {
             pieces: Vec::new(),
             history: None,
             target,
+            extra_us: 0,
             time: base.time,
             has_gap: false,
         };
         let (mut timeline, mut position) = (base.timeline, base.start);
+        let lead = self.lead(archive);
         let later = self
-            .pieces(archive)
+            .pieces(archive, base.timeline, base.start)
             .filter(|piece| (piece.timeline, piece.end) > (base.timeline, base.start));
         for piece in later {
             // After a gap, the new timeline would stand in for times whose commits the failover may have discarded.
@@ -324,7 +368,7 @@ impl Catalog {
                 recovery.pieces.push(piece);
                 position = piece.end;
             }
-            recovery.time = recovery.time.max(piece.time);
+            recovery.time = recovery.time.max(piece.time.before(lead));
             if let Target::Time(time) = target
                 && time <= recovery.time
                 && position >= base.end
@@ -361,7 +405,7 @@ impl fmt::Display for Unreachable {
     }
 }
 
-fn merged(ranges: impl Iterator<Item = RestorableRange>) -> Vec<RestorableRange> {
+fn merged(ranges: impl IntoIterator<Item = RestorableRange>) -> Vec<RestorableRange> {
     let mut merged: Vec<RestorableRange> = Vec::new();
     for range in BTreeSet::from_iter(ranges) {
         match merged.last_mut().filter(|last| range.from <= last.to) {

@@ -14,11 +14,13 @@
 //!
 //! An *archive* is one history of one database, across its failovers. It has *pieces* of WAL and *bases*. `names.rs` has the
 //! objects, `archiving.rs` what to copy next, `catalog.rs` what the names can restore, `retention.rs` what may go, and
-//! `records.rs` where a replay stops. `manager/src/volumes/wal` carries this out.
+//! `records.rs` where a replay stops. `cover.rs` says which times commands may suggest, and `misdated.rs` corrects wrong times
+//! in old names. `manager/src/volumes/wal` carries this out.
 //!
 //! # Invariants
 //!
 //! - A piece's time is one before which every acknowledged commit is in the WAL up to the piece's end.
+//! - Times leave the database as numbers, so that none of its settings can change them.
 //! - An archive continues only if the database still has the bytes of its [anchor](WalCursor::anchor_start).
 //! - A base counts only once its WAL is archived. The names alone then say which times can be reached.
 //! - Pieces may overlap, so every step can be repeated, by any leader.
@@ -35,12 +37,16 @@
 //! | the database is removed, scaled to zero or restored | its stop waits for one more check, for at most 10 s |
 //! | the destination is slow or down | a finding; the leader catches up from `pg_wal` |
 //! | `pg_wal` no longer has the next bytes, or has others | a gap: a finding, a new archive and a new base |
-//! | the destination loses an object | the same at the next listing, within the archive |
+//! | the database's clock goes back by minutes | the same |
+//! | the database writes WAL that cannot be replayed: an untested version, a tablespace, `wal_level=minimal` | the archive ends; a problem |
+//! | the destination loses an object | a gap at the next listing, within the archive |
 //! | a restore replaces the database | a new archive; the old one stays, so the restore can be undone |
 //! | an object is damaged or foreign, or the replay fails | a chosen time fails before any change; lost data gets the newest state that works, and a finding |
 
 mod archiving;
 mod catalog;
+mod cover;
+mod misdated;
 mod names;
 mod records;
 mod replay;
@@ -55,6 +61,7 @@ use std::time::Duration;
 
 pub use archiving::{ANCHOR_BYTES, Discontinuity, InvalidProbe, Probe, Span, Transfer};
 pub use catalog::{Catalog, Recovery, Target, Unreachable};
+pub use cover::{FAILING_AFTER, uncovered_migration, without_base};
 pub use names::{ArchiveId, Base, FOLDER, Fork, Object, Piece, checksum, folder, image_id};
 pub use records::{InvalidWal, PAGE_BYTES, Scanner, Stop};
 pub use replay::{image_of, keep_images, plan_replay, replay_job};
@@ -64,8 +71,8 @@ use crate::backup_schedule::scheduling;
 use crate::backup_schedule::{is_named, recorded_backup};
 use crate::command::Command;
 use crate::model::{
-    BackupSchedule, NodeState, Operation, OperationKind, OperationPhase, Service, Task, TaskState,
-    Timestamp, WalCursor, WalProblem, WalStatus, cut,
+    BackupSchedule, NodeState, Operation, OperationKind, OperationPhase, RestorableRange, Service,
+    Task, TaskState, Timestamp, WalCursor, WalProblem, WalStatus, cut,
 };
 use crate::operations::Refused;
 use crate::operations::members::primary_of;
@@ -88,6 +95,9 @@ const STOP_WITHIN: Duration = Duration::from_secs(10);
 
 /// How long a restore waits for the newest WAL.
 pub const CATCH_UP_WITHIN: Duration = Duration::from_secs(20);
+
+/// Nothing repairs a gap or a restore, so their findings end by themselves.
+pub(crate) const SHOWN_FOR: Duration = Duration::from_secs(24 * 3600);
 
 /// Every manager stores the reasons.
 const MAX_REASON_BYTES: usize = 1000;
@@ -345,9 +355,10 @@ impl WalStatus {
 
     /// Ends the archive. The next check begins another one.
     pub fn close(&mut self, gap: Option<&str>, now: Timestamp) {
-        self.has_base = false;
+        let had_base = std::mem::take(&mut self.has_base);
         if let Some((cursor, reason)) = self.cursor.take().zip(gap) {
-            self.note_gap(cursor.time, reason, now);
+            let earlier = self.ranges.last().filter(|_| !had_base);
+            self.note_gap(earlier.map_or(cursor.time, |range| range.to), reason, now);
         }
     }
 
@@ -362,15 +373,29 @@ impl WalStatus {
         };
         let had_base = std::mem::replace(&mut self.has_base, catalog.newest_base(cursor).is_some());
         let lost_base = (had_base && !self.has_base).then_some(cursor.time);
+        let promised = std::mem::replace(&mut self.ranges, catalog.shown_ranges());
+        let continues = |ranges: &[RestorableRange], time| {
+            ranges
+                .iter()
+                .any(|range| (range.from..range.to).contains(&time))
+        };
         if let Some(after) = catalog.gap_in(cursor).or(lost_base)
-            && (after > self.gap_after || lost_base.is_some())
+            && (lost_base.is_some()
+                || (continues(&promised, after) && !continues(&self.ranges, after)))
         {
             let reason = "the destination lacks a piece or a base, or a failover has discarded the end of the base";
             self.note_gap(after, reason, now);
         }
-        self.ranges = catalog.shown_ranges();
         self.keep_images(catalog);
         self.advance(present);
+    }
+
+    /// Takes only the ranges from a listing. Bases also expire while nothing can be archived.
+    pub fn observe_ranges(&mut self, catalog: &Catalog) {
+        self.ranges = catalog.shown_ranges();
+        if let Some(cursor) = self.cursor.clone() {
+            self.advance(cursor);
+        }
     }
 
     fn keep_images(&mut self, catalog: &Catalog) {
@@ -400,8 +425,14 @@ impl WalStatus {
         essence(self) != essence(noted)
     }
 
+    /// One finding stands for all recent gaps, so it keeps the start of the first.
     fn note_gap(&mut self, after: Timestamp, reason: &str, now: Timestamp) {
-        (self.gap, self.gap_after) = (Some(WalProblem::new(reason, now)), after);
+        let is_shown = self
+            .gap
+            .as_ref()
+            .is_some_and(|gap| now.since(gap.at) < SHOWN_FOR);
+        self.gap_after = after.min(if is_shown { self.gap_after } else { now });
+        self.gap = Some(WalProblem::new(reason, now));
     }
 }
 

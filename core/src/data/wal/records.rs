@@ -3,8 +3,8 @@
 //! `recovery_target_time` would not do. It fails on a quiet database, which has no later commit. It also stops only *before*
 //! the next commit, and `DROP DATABASE` has deleted its files by then.
 //!
-//! The layout is that of `xlog_internal.h` and `xlogrecord.h` in versions 13 to 18, on a little-endian machine. PostgreSQL
-//! checks the records' checksums during the replay.
+//! The layout is that of `xlog_internal.h` and `xlogrecord.h` in versions 13 to 19, on a little-endian machine. PostgreSQL
+//! checks the records' checksums during the replay. `postgres-wal.sh` admits only these versions.
 
 use std::time::Duration;
 
@@ -24,7 +24,11 @@ const HEAD_BYTES: usize = 64;
 
 /// Flags of a page: it continues a record; it replaces the rest of a record that a crash has cut off.
 const CONTINUES: u16 = 1;
-const OVERWRITES: u16 = 8;
+const OVERWRITES: u16 = 4;
+const OVERWRITES_BEFORE_19: u16 = 8;
+
+/// The number in each page of version 18.
+const MAGIC_OF_18: u16 = 0xD118;
 
 /// The number in each page of version 15, which has renumbered the records about databases.
 const MAGIC_OF_15: u16 = 0xD110;
@@ -43,6 +47,7 @@ pub struct Scanner {
     segment_bytes: u64,
     base_end: u64,
     target: Target,
+    extra_us: u32,
     /// The position of `page`.
     position: u64,
     page: Vec<u8>,
@@ -100,6 +105,7 @@ impl Scanner {
             segment_bytes: recovery.archive.segment_bytes,
             base_end: recovery.base.end,
             target: recovery.target,
+            extra_us: recovery.extra_us,
             position: recovery.base.start,
             page: Vec::new(),
             magic: 0,
@@ -169,9 +175,14 @@ impl Scanner {
             u32::from_le_bytes(field(page, 16)) as usize,
         );
         let is_first = self.magic == 0;
+        let overwrites = if magic > MAGIC_OF_18 {
+            OVERWRITES
+        } else {
+            OVERWRITES_BEFORE_19
+        };
         let follows = match (&self.open, flags & CONTINUES != 0) {
             (Some(record), true) => record.missing == missing,
-            (Some(_), false) => self.open.take().is_some() && flags & OVERWRITES != 0,
+            (Some(_), false) => self.open.take().is_some() && flags & overwrites != 0,
             (None, true) => {
                 self.open = Some(Record {
                     start: None,
@@ -261,7 +272,7 @@ impl Scanner {
             (TRANSACTION, 0x00 | 0x80 | 0x30 | 0xB0) => {
                 let microseconds = i64::from_le_bytes(field(data, 0));
                 let rounded_up = microseconds
-                    .saturating_add(999)
+                    .saturating_add(999 - i64::from(self.extra_us))
                     .div_euclid(1000)
                     .saturating_add(EPOCH_MS);
                 let time = Timestamp(u64::try_from(rounded_up).unwrap_or_default());

@@ -25,13 +25,9 @@ impl Catalog {
     #[must_use]
     pub fn expired(&self, horizon: Timestamp) -> Vec<(ArchiveId, Object)> {
         let mut last = BTreeMap::new();
-        for archive in self.archives.keys() {
-            last.entry(archive.data).or_insert_with(|| {
-                let mut own = self.clone();
-                own.retain_data(archive.data);
-                own.newest()
-                    .map(|recovery| (recovery.archive, recovery.base))
-            });
+        for &archive in self.archives.keys().rev() {
+            let known = last.entry(archive.data).or_insert(None);
+            *known = known.or_else(|| Some((archive, self.newest_in(archive)?.base)));
         }
         let mut expired = Vec::new();
         for (&archive, objects) in &self.archives {

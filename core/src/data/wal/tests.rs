@@ -1,4 +1,5 @@
 mod records;
+mod times;
 
 use proptest::prelude::*;
 
@@ -482,6 +483,7 @@ fn a_lag_and_a_gap_are_findings() {
         (WalStatus::default(), 76, vec!["wal-lag"]),
         (
             WalStatus {
+                cursor: Some(WalCursor::default()),
                 failure: problem(&now),
                 ..WalStatus::default()
             },

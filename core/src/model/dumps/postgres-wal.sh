@@ -9,29 +9,39 @@
 # Users may drop the database `postgres`. CREATE DATABASE waits 5 s for sessions in its template, and these are brief.
 export PGDATABASE=template1 PGAPPNAME=swarmlet-backup
 # The owner of a database must not choose which functions the superuser calls.
-PGOPTIONS="$PGOPTIONS -c search_path=pg_catalog"
+PGOPTIONS="$PGOPTIONS -c search_path=pg_catalog -c role=none -c standard_conforming_strings=on -c lock_timeout=0"
+# A server refuses a setting that it does not know.
+read -r major 2>/dev/null <"${PGDATA:-}/PG_VERSION" || major=0
+[ "${major%.*}" -lt 14 ] || PGOPTIONS="$PGOPTIONS -c idle_session_timeout=0"
+[ "${major%.*}" -lt 17 ] || PGOPTIONS="$PGOPTIONS -c transaction_timeout=0"
+# Names of databases and paths stay the bytes that they are.
+case $1 in probe | describe | base) export LC_ALL=C PGCLIENTENCODING=SQL_ASCII ;; esac
 
 # The time comes before the position, so every commit that was acknowledged by then is before that position. With
 # synchronous_commit=off, the WAL writer may need three rounds for one.
+#
+# An `obstacle` only pauses the archive. No replay could pass WAL that is `unsupported`. Before you admit a new version,
+# compare its layout with `records.rs`.
 print_position() {
     sql <<'SQL'
-SELECT pg_is_in_recovery() AS is_standby, current_setting('server_version_num')::int < 130000 AS is_old \gset
+SELECT pg_is_in_recovery() AS is_standby, current_setting('server_version_num')::int / 10000 AS major \gset
+SELECT :major NOT BETWEEN 13 AND 19 AS is_untested \gset
 \if :is_standby
     \echo obstacle this server is a standby: mark the volume of its primary
     \quit
-\elif :is_old
-    \echo obstacle they need PostgreSQL 13 or later: upgrade it, or write x-backup: postgres
+\elif :is_untested
+    \echo unsupported it has version :major and they are tested only with PostgreSQL 13 to 19
     \quit
 \endif
-SELECT 'obstacle wal_level is minimal: set it to replica' WHERE current_setting('wal_level') = 'minimal'
-UNION ALL SELECT 'obstacle WAL pages must have 8 kB' WHERE current_setting('wal_block_size') <> '8192'
-UNION ALL SELECT format('obstacle tablespace %I is outside the base: drop it, or write x-backup: postgres', spcname)
+SELECT 'unsupported wal_level is minimal: set it to replica' WHERE current_setting('wal_level') = 'minimal'
+UNION ALL SELECT 'unsupported WAL pages must have 8 kB' WHERE current_setting('wal_block_size') <> '8192'
+UNION ALL SELECT format('unsupported tablespace %I is outside the base: drop it', spcname)
     FROM pg_tablespace WHERE spcname !~ '^pg_'
 UNION ALL SELECT CASE source WHEN 'default' THEN 'keep' ELSE 'obstacle wal_keep_size is 0: remove that setting' END
     FROM pg_settings WHERE name = 'wal_keep_size' AND setting = '0';
-SELECT clock_timestamp() AS asked, pg_current_wal_insert_lsn() AS inserted \gset
+SELECT floor(extract(epoch FROM clock_timestamp()) * 1000)::int8 AS asked_ms, pg_current_wal_insert_lsn() AS inserted \gset
 SELECT pg_current_wal_flush_lsn() AS flushed, left(pg_walfile_name(pg_current_wal_flush_lsn()), 8) AS timeline \gset
-SELECT 'complete ' || floor(extract(epoch FROM :'asked'::timestamptz) * 1000)::int8
+SELECT 'complete ' || :asked_ms
     - CASE WHEN :'inserted'::pg_lsn - :'flushed' > 40 THEN 3 * setting::int ELSE 0 END FROM pg_settings WHERE name = 'wal_writer_delay'
 UNION ALL SELECT 'read ' || ceil(extract(epoch FROM clock_timestamp()) * 1000)::int8
 UNION ALL SELECT 'flushed ' || :'flushed'::pg_lsn - '0/0'
@@ -50,14 +60,15 @@ keep_wal() {
     free=$(df -Pk "$(printf '%s\n' "$position" | sed -n 's/^directory //p')/" | { read -r _ && read -r _ _ _ free _ && echo "$free"; })
     size=$((free / 10240))
     size=$((size > 1024 ? 1024 : size < 64 ? 64 : size))
-    sql -c "ALTER SYSTEM SET wal_keep_size = '${size}MB'" -c 'SELECT pg_reload_conf()' >/dev/null
+    sql -c "ALTER SYSTEM SET wal_keep_size = '${size}MB'" -c 'SELECT pg_reload_conf()' >/dev/null ||
+        fail "cannot change wal_keep_size: set it to ${size}MB yourself"
 }
 
 probe() {
     position=$(print_position)
     obstacle=$(printf '%s\n' "$position" | sed -n 's/^obstacle //p')
     [ -z "$obstacle" ] || fail "continuous backups do not work with this database: $obstacle"
-    if printf '%s\n' "$position" | grep -x keep >/dev/null; then keep_wal; fi
+    case $position in keep*) keep_wal ;; esac
     printf '%s\n' "$position"
 }
 
@@ -81,6 +92,17 @@ describe() {
         UNION ALL SELECT 'size ' || sum(pg_database_size(oid)) FROM pg_database"
     printf 'stamp %s\n' "$(stamp POSTGRES_PASSWORD "$PGUSER:$password")"
     print_unlogged
+}
+
+# Without WAL, pg_basebackup waits for the server's archive_command, for ever if that is stuck. `fetch` does not wait, but
+# fails if the server has deleted WAL meanwhile. A server whose command is stuck deletes none.
+wal_method() {
+    [ "$(sql -c "SELECT pg_switch_wal() IS NULL WHERE current_setting('archive_mode') <> 'off'")" ] || { echo none && return; }
+    for _ in 1 2 3 4 5 6 7 8 9 10; do
+        sleep 1
+        [ "$(sql -c "SELECT 1 FROM pg_ls_dir('pg_wal/archive_status') AS name WHERE name ~ 'ready$'")" ] || { echo none && return; }
+    done
+    echo fetch
 }
 
 # Only the image of a base can replay it, so a later image would come too late.
@@ -107,7 +129,7 @@ probe) probe ;;
 describe) describe ;;
 base)
     check_image
-    pg_basebackup --no-password --pgdata - --format tar --wal-method none --checkpoint fast --no-manifest --label swarmlet
+    pg_basebackup --no-password --pgdata - --format tar --wal-method "$(wal_method)" --checkpoint fast --no-manifest --label swarmlet
     ;;
 replayed) check_replay ;;
 replay-dump)

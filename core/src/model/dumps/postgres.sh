@@ -11,12 +11,14 @@ export PGOPTIONS='-c client_min_messages=warning -c statement_timeout=0 -c defau
 
 # The image's temporary first server has no TCP address, and is never the container's first process.
 is_ready() {
+    # A single attempt must outlast a busy host.
+    set -- -d template1 -t $((${limit:-1} ? 3 : 120))
     if { read -r pid && read -r _ && read -r _ && read -r port && read -r socket && read -r address; } \
         <"${PGDATA:-}/postmaster.pid"; then
         export PGPORT="$port" PGHOST="${socket:-127.0.0.1}"
-        { [ -n "$address" ] || [ "$pid" = 1 ]; } && pg_isready -d template1 >&2
+        { [ -n "$address" ] || [ "$pid" = 1 ]; } && pg_isready "$@" >&2
     else
-        pg_isready -h 127.0.0.1 -d template1 >&2
+        pg_isready -h 127.0.0.1 "$@" >&2
     fi
 }
 

@@ -1,21 +1,13 @@
 //! Continuous backups that lag, have a gap or lack a base, and restores that could not use all of one.
 
-use std::time::Duration;
-
-use super::FindingLevel::{self, Warning};
+use super::FindingLevel::{self, Problem, Warning};
 use super::{Finding, FindingObject};
 use crate::model::{Timestamp, WalProblem, WalStatus};
 use crate::state::State;
-use crate::wal::{self, NOTE_EVERY};
+use crate::wal::{self, FAILING_AFTER, NOTE_EVERY, SHOWN_FOR};
 
 const BACKUPS: &str = "backups";
 const LAG: &str = "wal-lag";
-
-/// A failover and an election take less.
-const LAG_AFTER: Duration = Duration::from_secs(45);
-
-/// Nothing repairs a gap or a restore, so their findings end by themselves.
-const SHOWN_FOR: Duration = Duration::from_secs(24 * 3600);
 
 pub(super) fn find(state: &State, now: Timestamp) -> Vec<Finding> {
     let (archived, mut found) = (wal::archived(state), Vec::new());
@@ -52,7 +44,7 @@ pub(super) fn find(state: &State, now: Timestamp) -> Vec<Finding> {
             finding.about(object()).posted(
                 "wal-base-failed",
                 subject,
-                Some(failure.at.after(LAG_AFTER)),
+                Some(failure.at.after(FAILING_AFTER)),
             )
         }));
         found.extend(status.gap.as_ref().filter(is_recent).map(|gap| {
@@ -103,11 +95,23 @@ fn progress(status: &WalStatus, now: Timestamp) -> Finding {
     let (name, since) = (&status.volume, status.caught_up_at);
     // A failure is noted at once, and progress only now and then.
     let limit = if status.failure.is_some() {
-        LAG_AFTER
+        FAILING_AFTER
     } else {
-        LAG_AFTER + NOTE_EVERY
+        FAILING_AFTER + NOTE_EVERY
     };
     if now.since(since) > limit {
+        if let Some(failure) = status.failure.as_ref().filter(|_| status.cursor.is_none()) {
+            let text = format!(
+                "the WAL of volume {name} is not archived: {}",
+                failure.reason
+            );
+            let remedy = "fix the cause, or write `x-backup: postgres`; until then, the volume gets only dumps";
+            return Problem.of(BACKUPS, text, remedy).posted(
+                LAG,
+                &format!("volume {name}"),
+                Some(now),
+            );
+        }
         let reason = status.failure.as_ref().map_or(
             "the destination is too slow, or does not answer",
             |failure| &failure.reason,

@@ -8,17 +8,18 @@ use std::time::Duration;
 use swarmlet_archive::sealed;
 use swarmlet_aws::store::Store;
 use swarmlet_core::backup_sets::writers;
-use swarmlet_core::model::{Location, Volume, WalCursor, WalProblem, WalStatus};
+use swarmlet_core::model::{Location, Task, Volume, WalCursor, WalProblem, WalStatus};
 use swarmlet_core::operations::members::backup_record;
 use swarmlet_core::wal::{
-    self, ANCHOR_BYTES, ArchiveId, Discontinuity, Object, PAGE_BYTES, Piece, Probe, Span, Transfer,
+    self, ANCHOR_BYTES, ArchiveId, Discontinuity, InvalidProbe, Object, PAGE_BYTES, Piece, Probe,
+    Span, Transfer,
 };
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::claims::Claimed;
 use super::objects::Archives;
-use super::scripts::Container;
+use super::scripts::{Container, QUERY_STALL};
 use crate::volumes::node::blame;
 use crate::volumes::{Result, Volumes, blocking, failed, planned};
 
@@ -138,7 +139,7 @@ impl Archiver {
             };
             let node = limited(self.volumes.connect(&planned(task.node.as_ref())?)).await?;
             let mut container = Container::of(node, task, &volume);
-            let probe = limited(container.probe()).await?;
+            let probe = self.probe(&mut container, task, stored).await?;
             // The probe's time must not be one at which a restore was loading, or another manager was leading.
             let state = raft.linearizable().await.map_err(failed)?;
             let data = backup_record(&state, name)
@@ -178,6 +179,35 @@ impl Archiver {
                 return Ok(());
             }
         }
+    }
+
+    /// Waits long for a busy database, but not for one that another task has replaced.
+    async fn probe(
+        &self,
+        container: &mut Container,
+        task: &Task,
+        stored: &mut Option<Piece>,
+    ) -> Result<Probe> {
+        let is_source = || {
+            let state = self.volumes.raft.state();
+            matches!(wal::source(&state, &self.archives.volume), Ok(Some((source, _))) if source.id == task.id)
+        };
+        let replaced = async {
+            sleep(QUERY_STALL).await;
+            while is_source() {
+                sleep(TICK).await;
+            }
+        };
+        let probe = tokio::select! {
+            probe = limited(container.probe(STEP_WITHIN)) => probe?,
+            () = replaced => return Err(failed("the database has stopped or failed over")),
+        };
+        if let Err(unsupported @ InvalidProbe::Unsupported(_)) = &probe
+            && self.cursor().is_some()
+        {
+            self.close(Some(&unsupported.to_string()), stored).await?;
+        }
+        probe.map_err(failed)
     }
 
     async fn transfer(

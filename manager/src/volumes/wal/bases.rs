@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use swarmlet_aws::store::Store;
 use swarmlet_core::model::WalProblem;
-use swarmlet_core::wal::{self, ArchiveId, Base, Object};
+use swarmlet_core::wal::{self, ArchiveId, Base, Catalog, Object};
 use swarmlet_primitives::Backoff;
 use tokio::time::{Instant, sleep};
 
@@ -32,26 +32,28 @@ impl Archiver {
     pub(super) async fn keep_bases(&self) {
         let (raft, name) = (&self.volumes.raft, &self.archives.volume);
         let (mut listed, mut list_at, mut newest) = (None, Instant::now(), None);
-        let (mut attempts, mut attempted_at) = (0_u32, Instant::now());
+        let (mut attempts, mut attempted_at, mut last_set) = (0_u32, Instant::now(), None);
         loop {
             sleep(TICK * 4).await;
             let (state, has_failed) = (raft.state(), self.status().failure.is_some());
-            let Some(((archive, cursor), schedule)) = self
-                .cursor()
-                .filter(|_| !has_failed)
-                .zip(state.backup_schedule())
-            else {
+            let Some(schedule) = state.backup_schedule() else {
                 continue;
             };
-            // A failover may cut a base off, and a set removes old ones.
-            let occasion = Some((
-                archive,
-                cursor.timeline,
-                schedule.last_good.clone(),
-                schedule.failures,
-            ));
+            // A set removes old bases. Its command also waits for a missing one, which therefore gets an attempt at once.
+            let set = Some((schedule.last_good.clone(), schedule.failures));
+            if last_set != set {
+                if has_failed && let Ok(catalog) = self.catalog().await {
+                    self.status().observe_ranges(&catalog);
+                }
+                (listed, attempts, last_set) = (None, 0, set);
+            }
+            let Some((archive, cursor)) = self.cursor().filter(|_| !has_failed) else {
+                continue;
+            };
+            // A failover may cut a base off.
+            let occasion = Some((archive, cursor.timeline));
             if listed != occasion || Instant::now() >= list_at {
-                let Ok(catalog) = self.archives.catalog(&self.volumes.raft.state()).await else {
+                let Ok(catalog) = self.catalog().await else {
                     continue;
                 };
                 (listed, newest) = (occasion, catalog.newest_base(&cursor));
@@ -95,6 +97,17 @@ impl Archiver {
         }
     }
 
+    async fn catalog(&self) -> Result<Catalog> {
+        let (mut catalog, key) = (
+            self.archives.catalog(&self.volumes.raft.state()).await?,
+            (self.volumes.key)(&self.volumes.raft.state())?,
+        );
+        self.archives
+            .correct_times(&mut catalog, &key, None)
+            .await?;
+        Ok(catalog)
+    }
+
     /// It ends without a base and without an error if the archive does.
     async fn make_base(&self, archive: ArchiveId) -> Result<()> {
         let ended = async {
@@ -133,7 +146,10 @@ impl Archiver {
             .unwrap_or_default();
         let mut container =
             Container::of(limited(self.volumes.connect(&home)).await?, task, &volume);
-        let before = limited(container.probe()).await?;
+        let before = container
+            .probe(VolumeBackup::STALL)
+            .await?
+            .map_err(failed)?;
         if self
             .cursor()
             .is_none_or(|(_, cursor)| cursor.system != before.system)
@@ -148,7 +164,10 @@ impl Archiver {
         labels.extend(BTreeMap::from([
             (IMAGE.to_owned(), reference.clone()),
             (ARCHITECTURE.to_owned(), architecture.unwrap_or_default()),
-            (DESCRIPTION.to_owned(), limited(container.describe()).await?),
+            (
+                DESCRIPTION.to_owned(),
+                container.describe(VolumeBackup::STALL).await?,
+            ),
         ]));
         let (object, key) = (Object::Files(begun), (self.volumes.key)(&state)?);
         drop(state);
@@ -162,7 +181,10 @@ impl Archiver {
         let header = self.archives.header(archive, &object, labels);
         let writer = seal(&mut container.node, header, key, upload.blocking()).await?;
         container.node.reply().await?;
-        let after = limited(container.probe()).await?;
+        let after = container
+            .probe(VolumeBackup::STALL)
+            .await?
+            .map_err(failed)?;
         if after.timeline != before.timeline {
             return Err(failed("the database has failed over during the base"));
         }

@@ -19,10 +19,9 @@ use std::time::Duration;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use swarmlet_aws::store::Store;
 use swarmlet_core::backup_schedule::command;
-use swarmlet_core::backup_sets::Entry;
 use swarmlet_core::backup_sets::writers::Writer;
 use swarmlet_core::model::{BackupSchedule, Location};
-use swarmlet_core::wal::{self, Catalog, Object};
+use swarmlet_core::wal::{self, Object};
 use swarmlet_proto::beat;
 use tokio::time::sleep;
 use tokio_util::task::AbortOnDropHandle;
@@ -92,8 +91,7 @@ impl Volumes {
             .filter(|name| !unverified.contains(*name))
         {
             let folder = all.join(name);
-            let entries: Vec<Entry> = store.list(&folder).await?;
-            let mut catalog = Catalog::new(entries);
+            let mut catalog = objects::list(store, &folder).await?;
             let writers =
                 claims::hide_foreign(store, &state, &schedule.destination, name, &mut catalog)
                     .await?;
@@ -103,18 +101,15 @@ impl Volumes {
             });
             let mut expired = catalog.expired(wal::horizon(schedule, self.raft.now()));
             expired.retain(|(archive, _)| own.contains_key(archive));
-            let (markers, others) = expired
-                .iter()
-                .partition(|(_, object)| matches!(object, Object::Marker(_)));
-            for group in [markers, others] {
-                let group: Vec<&(wal::ArchiveId, Object)> = group;
-                let places = Vec::from_iter(
-                    group
-                        .into_iter()
-                        .map(|(archive, object)| folder.join(&archive.path(object))),
-                );
-                let removal = |place: Location| async move { store.delete(&place).await };
-                let removals = stream::iter(places)
+            let is_marker =
+                |(_, object): &&(wal::ArchiveId, Object)| matches!(object, Object::Marker(_));
+            for group in <[Vec<_>; 2]>::from(expired.iter().partition(is_marker)) {
+                let removal = |index: usize| {
+                    let (archive, object) = &group[index];
+                    let place = folder.join(&archive.path(object));
+                    async move { store.delete(&place).await }
+                };
+                let removals = stream::iter(0..group.len())
                     .map(removal)
                     .buffer_unordered(REMOVALS_AT_ONCE);
                 removals.try_collect::<()>().await?;

@@ -1,19 +1,23 @@
 //! Stores and opens the objects of one volume's archives. Each header names its object, so a foreign one is noticed.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
-use std::time::SystemTime;
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use swarmlet_archive::sealed::{self, Header, Key};
 use swarmlet_aws::store::{Blocking, Download, Store, StoreError};
-use swarmlet_core::model::Location;
+use swarmlet_core::model::{Location, Timestamp};
 use swarmlet_core::state::State;
-use swarmlet_core::wal::{self, ArchiveId, Catalog, Object};
+use swarmlet_core::wal::{self, ArchiveId, Catalog, Object, Piece, Target};
+use swarmlet_proto::clock;
 
 use crate::volumes::{Result, VolumeError, failed};
 
 /// The label with the object's path below the folder of its volume.
 const OBJECT: &str = "object";
+
+/// The label of objects whose names have the database's time for certain, even if the leader's clock differs.
+const EXACT_TIME: &str = "exact-time";
 
 /// The archives of one volume.
 #[derive(Clone)]
@@ -50,7 +54,7 @@ impl Archives {
     }
 
     pub(super) async fn catalog(&self, state: &State) -> Result<Catalog> {
-        let mut catalog = Catalog::new(self.store.list(&self.folder()).await?);
+        let mut catalog = list(&self.store, &self.folder()).await?;
         if state
             .cluster()
             .is_some_and(|own| own.id.as_str() == self.cluster)
@@ -67,6 +71,64 @@ impl Archives {
         Ok(catalog)
     }
 
+    /// Corrects the times that 0.6.0 has misread. For a target, it also checks the piece at which its replay would end.
+    pub(super) async fn correct_times(
+        &self,
+        catalog: &mut Catalog,
+        key: &Key,
+        target: Option<Target>,
+    ) -> Result<()> {
+        for (archive, piece) in catalog.suspects(clock::now()) {
+            self.correct_by(catalog, archive, piece, key).await?;
+        }
+        while let Some(recovery) = target.and_then(|target| catalog.recovery(target).ok()) {
+            // A piece that has waited for its upload shows too small a lead, so a second one is read.
+            let samples = recovery
+                .pieces
+                .last()
+                .copied()
+                .into_iter()
+                .chain(catalog.last_piece(recovery.archive));
+            let mut has_changed = false;
+            for piece in BTreeSet::from_iter(samples) {
+                has_changed |= self
+                    .correct_by(catalog, recovery.archive, piece, key)
+                    .await?;
+            }
+            if !has_changed {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    async fn correct_by(
+        &self,
+        catalog: &mut Catalog,
+        archive: ArchiveId,
+        piece: Piece,
+        key: &Key,
+    ) -> Result<bool> {
+        let (this, key, object) = (self.clone(), key.clone(), Object::Piece(piece));
+        let download = self.get(archive, object).await;
+        let open = move || {
+            Ok(this
+                .open(archive, object, download?, &key)?
+                .header()
+                .clone())
+        };
+        match tokio::task::spawn_blocking(open).await.map_err(failed)? {
+            Ok(Header { labels, time, .. }) if !labels.contains_key(EXACT_TIME) => {
+                let uploaded_at =
+                    Timestamp(0).after(time.duration_since(UNIX_EPOCH).unwrap_or_default());
+                Ok(catalog.correct(archive, &piece, uploaded_at))
+            }
+            Err(ReplayError::Other(error)) => Err(error),
+            // A replay reports a piece that is unusable.
+            Ok(_) | Err(_) => Ok(false),
+        }
+    }
+
     pub(super) fn header(
         &self,
         archive: ArchiveId,
@@ -74,6 +136,7 @@ impl Archives {
         mut labels: BTreeMap<String, String>,
     ) -> Header {
         labels.insert(OBJECT.to_owned(), archive.path(object));
+        labels.insert(EXACT_TIME.to_owned(), "true".to_owned());
         Header {
             kind: sealed::Kind::Wal,
             cluster: self.cluster.clone(),
@@ -159,6 +222,15 @@ impl Archives {
     pub(super) fn unusable(&self, archive: ArchiveId, object: Object, reason: &str) -> ReplayError {
         ReplayError::Unusable(object, format!("{} {reason}", self.place(archive, &object)))
     }
+}
+
+/// Reads the folder of a volume. Three months have a million names, so only their values are kept.
+pub(super) async fn list(store: &Store, folder: &Location) -> Result<Catalog> {
+    let mut catalog = Catalog::default();
+    store
+        .visit(folder, |entry| catalog.add(&entry.name))
+        .await?;
+    Ok(catalog)
 }
 
 impl From<ReplayError> for VolumeError {

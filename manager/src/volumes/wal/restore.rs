@@ -18,7 +18,7 @@ use tokio::time::timeout;
 
 use super::objects::{Archives, ReplayError};
 use super::replay::Replay;
-use super::scripts::{Container, unlogged_tables};
+use super::scripts::{Container, QUERY_STALL, unlogged_tables};
 use crate::volumes::driver::new_operation;
 use crate::volumes::opened::Opened;
 use crate::volumes::{Result, VolumeDone, VolumeError, Volumes, blocking, failed, planned};
@@ -56,13 +56,18 @@ impl Volumes {
             .await?;
         let work = async {
             self.await_newest_wal(name, target, &lock.operation).await;
-            let (archives, catalog) = self.find_archives(prefix, name).await?.ok_or_else(|| {
+            let (archives, mut catalog) = self.find_archives(prefix, name).await?.ok_or_else(|| {
                 failed(format_args!(
                     "{prefix} has no continuous backup of volume {name}: check the name; to make one from now on, write \
                      `x-backup: postgres-continuous`; for a backup from a set, replace --at with --set"
                 ))
             })?;
-            let (recovery, began) = (catalog.recovery(target).map_err(failed)?, self.raft.now());
+            archives
+                .correct_times(&mut catalog, key, Some(target))
+                .await?;
+            let (mut recovery, began) =
+                (catalog.recovery(target).map_err(failed)?, self.raft.now());
+            recovery.extra_us = asked.extra_us.min(999);
             let is_replaced = !asked.is_export
                 && !asked.is_rehearsal
                 && wal::has_data(&self.raft.state(), &asked.name);
@@ -119,6 +124,9 @@ impl Volumes {
         if let Some(data) = backup_record(&state, name).map(Volume::data) {
             catalog.retain_data(data);
         }
+        archives
+            .correct_times(&mut catalog, key, Some(Target::Latest))
+            .await?;
         let is_newer = |time: Timestamp| dump.is_none_or(|dump| time > dump.set);
         let mut reasons = Vec::from_iter(
             catalog
@@ -332,7 +340,10 @@ impl Volumes {
                 .connect(&planned(task.node.as_ref()).ok()?)
                 .await
                 .ok()?;
-            Container::of(node, task, &volume).describe().await.ok()
+            Container::of(node, task, &volume)
+                .describe(QUERY_STALL)
+                .await
+                .ok()
         };
         let (earlier, present) = tokio::join!(replay.description(), present);
         let tables = unlogged_tables(&[&earlier, &present.unwrap_or_default()]);

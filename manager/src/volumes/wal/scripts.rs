@@ -5,18 +5,18 @@ use std::io::Read;
 use std::time::Duration;
 
 use swarmlet_core::model::{Dump, Task};
-use swarmlet_core::wal::Probe;
+use swarmlet_core::wal::{InvalidProbe, Probe};
 use swarmlet_proto::v1;
 use swarmlet_proto::v1::volume_request::Kind;
 
+use crate::volumes::Result;
 use crate::volumes::node::{NodeLink, any_copy, blame, program};
-use crate::volumes::{Result, failed};
 
 /// Room for the names of 100,000 segments.
 const MAX_OUTPUT_BYTES: u64 = 4 << 20;
 
-/// A query that waits for a lock must not stop the archive for long, or leave its process behind.
-const QUERY_STALL: Duration = Duration::from_secs(20);
+/// The limit of a query for which a user waits. One that waits for a lock must not leave its process behind.
+pub(super) const QUERY_STALL: Duration = Duration::from_secs(20);
 
 /// A prompt names this many tables.
 const MAX_TABLES: usize = 20;
@@ -63,15 +63,15 @@ impl Container {
         Ok(String::from_utf8_lossy(&output).into_owned())
     }
 
-    pub(super) async fn probe(&mut self) -> Result<Probe> {
-        self.output(script("probe", ""), QUERY_STALL)
-            .await?
-            .parse()
-            .map_err(failed)
+    pub(super) async fn probe(
+        &mut self,
+        stall: Duration,
+    ) -> Result<std::result::Result<Probe, InvalidProbe>> {
+        Ok(self.output(script("probe", ""), stall).await?.parse())
     }
 
-    pub(super) async fn describe(&mut self) -> Result<String> {
-        self.output(script("describe", ""), QUERY_STALL).await
+    pub(super) async fn describe(&mut self, stall: Duration) -> Result<String> {
+        self.output(script("describe", ""), stall).await
     }
 }
 

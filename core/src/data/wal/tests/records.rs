@@ -10,9 +10,12 @@ const PAGE: usize = 8192;
 /// 2000-01-01, from which PostgreSQL counts.
 const EPOCH: u64 = 946_684_800;
 
-/// Writes WAL as PostgreSQL 17 does.
+/// Writes WAL as PostgreSQL 17 or 19 does.
 #[derive(Default)]
 struct Wal {
+    is_19: bool,
+    /// Of the target.
+    extra_us: u32,
     bytes: Vec<u8>,
     previous: u64,
     /// The flag of the next page that continues no record.
@@ -35,7 +38,7 @@ impl Wal {
         );
         self.bytes.extend(
             [
-                0xD116_u16.to_le_bytes(),
+                u16::to_le_bytes(if self.is_19 { 0xD122 } else { 0xD116 }),
                 flags.to_le_bytes(),
                 [1, 0],
                 [0, 0],
@@ -103,6 +106,7 @@ impl Wal {
         });
         let mut scanner = Scanner::new(&Recovery {
             target,
+            extra_us: self.extra_us,
             ..recovery()
         });
         self.bytes
@@ -147,22 +151,41 @@ fn a_replay_stops_at_the_last_commit_before_the_first_later_one() {
 
 #[test]
 fn a_record_that_a_crash_has_cut_off_is_skipped() {
-    let (mut wal, _) = Wal::with_base();
-    let before = wal.commit(2, 1000);
-    wal.change(PAGE);
-    wal.bytes.truncate(wal.bytes.len() / PAGE * PAGE);
-    let (page, mut unmarked) = (
-        wal.position(),
-        Wal {
-            bytes: wal.bytes.clone(),
+    // Before version 19, the flag 4 is on most pages.
+    for (is_19, flags, is_skipped) in [
+        (false, 8, true),
+        (false, 4, false),
+        (true, 4, true),
+        (true, 0, false),
+    ] {
+        let mut wal = Wal {
+            is_19,
             ..Wal::default()
-        },
-    );
-    (wal.previous, wal.flags) = (before, 8);
-    let after = wal.commit(3, 2000);
-    assert_eq!(wal.stop(None).unwrap().start, after);
-    unmarked.commit(3, 2000);
-    assert_eq!(unmarked.stop(None), Err(InvalidWal::Broken(page)));
+        };
+        let before = wal.commit(2, 1000);
+        wal.change(PAGE);
+        wal.bytes.truncate(PAGE);
+        let page = wal.position();
+        (wal.previous, wal.flags) = (before, flags);
+        let after = wal.commit(3, 2000);
+        let expected = is_skipped.then_some(after).ok_or(InvalidWal::Broken(page));
+        assert_eq!(
+            wal.stop(None).map(|stop| stop.start),
+            expected,
+            "version 19: {is_19}, flags: {flags}"
+        );
+    }
+}
+
+#[test]
+fn a_target_separates_the_commits_of_one_millisecond() {
+    let (mut wal, switch) = Wal::with_base();
+    let [first, second] = [1_000_200_u64, 1_000_700]
+        .map(|microseconds| wal.record((1, 0), 2, &microseconds.to_le_bytes()));
+    for (extra_us, expected) in [(199, switch), (200, first), (699, first), (700, second)] {
+        wal.extra_us = extra_us;
+        assert_eq!(wal.stop(Some(1000)).unwrap().start, expected, "{extra_us}");
+    }
 }
 
 #[test]
