@@ -81,18 +81,24 @@ fn no_request_fails_during_three_backups_and_the_restore_of_a_file() {
         rm -rf exported; mkdir exported; s volume export media | tar -x -C exported; [ ! -e exported/images/old ]
         set +x; for n in $(seq $last); do [ "$(cat exported/u$n)" = $n ]; done"#,
     );
-    let manual = include_str!("../../../docs/reference/file-backups.md").lines();
-    let recipe = manual.filter(|line| line.starts_with("unseal") && !line.ends_with("dump.sql"));
-    let recipe = Vec::from_iter(recipe)
-        .join("\n")
-        .replace("shop_media", "media");
+    let manual = include_str!("../../../docs/reference/file-backups.md");
+    let (_, section) = manual
+        .split_once("## Read a backup without swarmlet")
+        .unwrap();
+    let recipe = section
+        .split("```")
+        .nth(1)
+        .unwrap()
+        .trim_start_matches("sh");
     on(
         host,
         &format!(
-            "s cluster backup-key >prod.key; ln -sfn $(newest) SET; ln -sfn $(newest)/../$(base media) BASE; mkdir media
+            "s cluster backup-key >prod.key; mkdir -p SET/volumes BASE/volumes
+            for name in shop_data shop_media; do cp $(newest)/volumes/media.backup SET/volumes/$name.backup; done
+            cp $(newest)/../$(base media)/volumes/media.backup BASE/volumes/shop_media.backup
             {recipe}
-            rm media/images/old; diff -r media exported; s volume export media SET/volumes/media.backup | tar -d -C exported
-            rm -r media exported"
+            rm media/images/old; diff -r media exported; s volume export media $(newest)/volumes/media.backup | tar -d -C exported
+            rm -r media exported SET BASE dump.sql"
         ),
     );
     on(

@@ -70,13 +70,11 @@ fn recover_by_hand(shop: &Shop, before: &str) -> Result<()> {
     let script = commands(
         "docs/reference/continuous-backups.md",
         "Recover without swarmlet",
-    )?
-    .replace("postgres:17", &format!("--env PGUSER=app {IMAGE}"))
-    .replace(
-        "2027-01-03 14:05:00+00",
-        &before.replace('T', " ").replace('Z', "+00"),
-    );
-    shop.ok(&format!("cp -r sets/wal/*/shop_data/* archive; {script}"))?;
+    )?;
+    let target = before.replace('T', " ").replace('Z', "+00");
+    shop.ok(&format!(
+        "cp -r sets/wal/*/shop_data/* archive; IMAGE={IMAGE} SUPERUSER=app SEGMENT=16M TARGET='{target}'\n{script}"
+    ))?;
     let rows = shop.ok(r"sed -n '/^COPY public.orders /,/^\\\./ { /^[0-9]/p }' dump.sql")?;
     ensure!(rows.trim() == "1", "{rows}");
     Ok(())

@@ -3,6 +3,7 @@
 mod benchmark;
 mod faults;
 mod lost_cluster;
+mod times;
 mod whole_application;
 
 use std::fs;
@@ -39,12 +40,14 @@ fn an_image_that_cannot_replay_gets_no_base() -> Result<()> {
         "swarmlet service update --label-add swarmlet.backup.shop_data={MARK} shop_db"
     ))?;
     shop.eventually("{ swarmlet doctor || true; } | grep 'would need su'")?;
+    shop.refused("swarmlet cluster backups run", "would need su")?;
+    shop.ok("swarmlet volume ls | grep 'shop_data.*no base yet'")?;
     shop.refused(
         "swarmlet volume export shop_data --at 1s >/dev/null",
         "no base",
     )?;
-    shop.ok("swarmlet exec --user root shop_db mv /su /bin/su")?;
-    wait_for_base(&shop)
+    shop.ok("swarmlet exec --user root shop_db mv /su /bin/su; swarmlet cluster backups run")?;
+    exported_orders(&shop, "latest").map(drop)
 }
 
 fn goes_back_in_time(version: u8) -> Result<()> {
@@ -153,6 +156,7 @@ fn start(shop: &Shop, destination: &str) -> Result<()> {
     shop.ok(&format!(
         "swarmlet cluster update --backup-to {destination}; swarmlet cluster backups run; swarmlet cluster backup-key >prod.key"
     ))?;
+    // Only 0.6.0 returns earlier.
     wait_for_base(shop)
 }
 
