@@ -187,7 +187,7 @@ fn check_application(shop: &Shop, number: usize) -> Result<()> {
     eventually(
         shop,
         number,
-        "swarmlet exec shop_web /busybox nc -z -w 2 db 5432",
+        "swarmlet exec shop_web /busybox nc -w 2 db 5432 -e /busybox true",
     )?;
     let ask = format!(
         "{ORDERS} {address} | grep -x {FIRST_ROWS}; curl --silent {address}:8080/file | grep -x drill"
@@ -217,7 +217,7 @@ fn ways_out(shop: &Shop, number: usize) -> Result<usize> {
     )?;
     let probe = format!(
         "for name in plain proxy; do
-             swarmlet exec $name /busybox sh -c '! /busybox nc -z -w 2 {server} || echo reached'
+             swarmlet exec $name /busybox sh -c '! /busybox nc -w 2 {server} -e /busybox true || echo reached'
          done"
     );
     Ok(on(shop, number, &probe)?.lines().count())
