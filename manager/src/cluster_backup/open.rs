@@ -109,7 +109,12 @@ impl Backup {
             return Ok(backup);
         }
         let prefix = above.as_ref().unwrap_or(&given);
-        let (sets, stored) = store.sets_and_states(prefix).await?;
+        let (mut sets, mut stored) = store.sets_and_states(prefix).await?;
+        if let Some(state) = running {
+            backup_sets::writers::hide_foreign(state, &mut sets, &given);
+            let is_own = |place: &Location| sets.iter().any(|set| set.location == *place);
+            stored.retain(|found| found.set.as_ref().is_none_or(is_own));
+        }
         let candidates = if above.is_some() {
             let name = given.to_string();
             let is_named = |state: &&StoredState| {
@@ -156,6 +161,23 @@ impl Backup {
             return Ok(backup);
         }
         Err(failure)
+    }
+
+    /// The newest state at the cluster's destination, unless it is this one.
+    pub(super) async fn newest(&self) -> Option<Self> {
+        let (schedule, cluster) = self.state.backup_schedule().zip(self.state.cluster())?;
+        let (store, key) = (
+            Store::from_environment().impatient(),
+            super::key(&self.state).ok()?,
+        );
+        let (_, stored) = store
+            .sets_and_states(&schedule.destination.join(cluster.id.as_str()))
+            .await
+            .ok()?;
+        let newest = stored
+            .first()
+            .filter(|newest| Some(&newest.object) != self.object.as_ref())?;
+        Self::read_stored(&store, newest, &[], &key).await.ok()
     }
 
     /// Never falls back to an older state, but names the last set.

@@ -19,7 +19,7 @@ use swarmlet_proto::transport::pinned_channel;
 use tokio::time::timeout;
 use tonic::Status;
 
-use super::{Backup, BackupSource};
+use super::Backup;
 use crate::ca::{named_root, secret};
 use crate::clock;
 use crate::error::ManagerError;
@@ -41,7 +41,9 @@ impl Backup {
         };
         let digest = ca_digest(&cluster.root_ca.certificate);
         let mut addresses = possible_managers(&self.state);
-        let (published, newest) = tokio::join!(published_managers(&self.state), self.newest());
+        // An old backup may know none of the present nodes.
+        let newest = async { timeout(LOOKUP_WAIT, self.newest()).await.ok().flatten() };
+        let (published, newest) = tokio::join!(published_managers(&self.state), newest);
         addresses.extend(published.unwrap_or_default());
         addresses.extend(
             newest
@@ -62,17 +64,6 @@ impl Backup {
              quorum, and has run since {}, keep its newer state: on its host run `swarmlet init --force-new-cluster`",
             cluster.id, self.time
         )))
-    }
-
-    /// The newest backup at the cluster's destination, if the user has chosen another one. It knows the later nodes.
-    async fn newest(&self) -> Option<Self> {
-        let destination = &self.state.backup_schedule()?.destination;
-        let source = (self.prefix.as_ref() != Some(destination))
-            .then(|| BackupSource::Stored(destination.clone()))?;
-        timeout(LOOKUP_WAIT, Self::open_own(source, &self.state))
-            .await
-            .ok()?
-            .ok()
     }
 }
 

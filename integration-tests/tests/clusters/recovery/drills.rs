@@ -61,7 +61,7 @@ fn a_drill_serves_the_application_and_touches_nothing_else() -> Result<()> {
     on(
         &shop,
         SPARE,
-        "swarmlet cluster inspect | grep '\"Drill\": true'; (swarmlet doctor || :) | grep 'is a drill'",
+        "swarmlet cluster inspect | grep '\"Drill\": true'",
     )?;
     let ping = format!("swarmlet cluster update --notify-ping {}", shop.aws.url());
     for line in [
@@ -94,6 +94,8 @@ fn a_drill_serves_the_application_and_touches_nothing_else() -> Result<()> {
     // The job is due meanwhile.
     sleep(Duration::from_secs(60));
     ensure!(ways_out(&shop, SPARE)? == 0 && !is_asked());
+    let found = on(&shop, SPARE, "swarmlet doctor")?;
+    ensure!(found.contains("is a drill"), "{found}");
     let runs = on(&shop, SPARE, "swarmlet service ps nightly")?;
     ensure!(!runs.contains("host2") && !runs.contains("host3"), "{runs}");
     ensure!(shop.ok("cat export/file path/file")? == "real\nreal\n");
@@ -158,6 +160,18 @@ fn a_restore_that_cannot_see_its_predecessor_deletes_none_of_its_backups() -> Re
     ensure!(
         later.starts_with(&all[of_production.len()..]) && later.lines().count() == 4,
         "{later}"
+    );
+
+    // After a real loss, the spare host's archive is still the one that has begun last.
+    shop.cluster.kill_daemon(shop.host(SPARE))?;
+    shop.ok(BACK_UP)?;
+    shop.sql("INSERT INTO orders VALUES (2)")?;
+    sleep(Duration::from_secs(15));
+    shop.lose(&[0, SPARE])?;
+    shop.ok(RESTORE)?;
+    ensure!(
+        shop.first_rows()? == FIRST_ROWS
+            && shop.sql("SELECT sum(id) FROM orders WHERE id > 0")?.trim() == "3"
     );
     Ok(())
 }
