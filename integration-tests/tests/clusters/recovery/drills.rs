@@ -17,13 +17,13 @@ const ORDERS: &str =
     "PGPASSWORD=sesame psql -U app -d shop -XqAtc 'SELECT count(*) FROM orders' -h";
 const SPARE: usize = 1;
 
-/// Each service has another way out. A bind mount stands for the export of a file server.
+/// Each service has another way out. A device that begins with two slashes counts as shared storage.
 const SERVICES: &str = "
     mkdir export path; echo real >export/file; echo real >path/file
     create() { swarmlet service create --quiet --stop-signal SIGKILL --name \"$@\"; }
     create plain --dns CLIENT --mount type=bind,source=$PWD/path,target=/data stored-web
     create proxy --network host --publish published=8080,target=8080,mode=host \
-        --mount type=volume,source=export,target=/data,volume-opt=type=none,volume-opt=o=bind,volume-opt=device=$PWD/export \
+        --mount type=volume,source=export,target=/data,volume-opt=type=none,volume-opt=o=bind,volume-opt=device=/$PWD/export \
         --entrypoint /busybox stored-web httpd -f -p 8080 -h /data
     create nightly --schedule '* * * * *' --entrypoint /busybox stored-web true";
 
