@@ -83,11 +83,11 @@ pub fn live_node<'a>(state: &'a State, name: &str) -> Result<&'a Node, Refused> 
     refuse(is_restored.then(|| idle_reason(state, name)))?;
     let is_mounted = is_mounted(state, name);
     let mut nodes = if is_mounted && state.volume(name).is_none() {
-        // A node may have an older local volume of this name.
+        // A node may have an older local volume of this name. In a drill, a local one stands for the shared one.
         let is_shared = |node: &Node| {
             state
                 .reported_volume(&node.id, name)
-                .is_none_or(|copy| copy.is_shared)
+                .is_none_or(|copy| copy.is_shared || state.is_drill())
         };
         Vec::from_iter(
             state

@@ -22,7 +22,7 @@ const SERVICES: &str = "
     mkdir export path; echo real >export/file; echo real >path/file
     create() { swarmlet service create --quiet --stop-signal SIGKILL --name \"$@\"; }
     create plain --dns CLIENT --mount type=bind,source=$PWD/path,target=/data stored-web
-    create proxy --network host --publish published=8080,target=8080,mode=host \
+    create proxy --label swarmlet.backup.export=live --network host --publish published=8080,target=8080,mode=host \
         --mount type=volume,source=export,target=/data,volume-opt=type=none,volume-opt=o=bind,volume-opt=device=/$PWD/export \
         --entrypoint /busybox stored-web httpd -f -p 8080 -h /data
     create nightly --schedule '* * * * *' --entrypoint /busybox stored-web true";
@@ -57,6 +57,11 @@ fn a_drill_serves_the_application_and_touches_nothing_else() -> Result<()> {
     shop.host(0).drop_from(shop.host(SPARE).address())?;
     shop.follow("rehearse-a-recovery")?;
     check_application(&shop, SPARE)?;
+    on(
+        &shop,
+        SPARE,
+        "swarmlet volume restore --yes export; curl --silent 10.0.0.2:8080/file | grep -x real",
+    )?;
     ensure!(ways_out(&shop, SPARE)? == 0);
     on(
         &shop,
