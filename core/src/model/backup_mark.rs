@@ -98,9 +98,11 @@ impl Dump {
         include_str!("dumps/postgres-wal.sh")
     );
 
-    /// The script that starts a replay.
+    /// The script of a replay, after a line that sets its argument.
     pub const REPLAY: &str = concat!(
         include_str!("dumps/prelude.sh"),
+        include_str!("dumps/postgres.sh"),
+        include_str!("dumps/postgres-wal.sh"),
         include_str!("dumps/postgres-replay.sh")
     );
 

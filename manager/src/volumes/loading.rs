@@ -64,6 +64,7 @@ pub(super) struct Loading {
     has_passwords: bool,
     /// The command of the volume's mark, if the backup carries another one.
     marked: Option<String>,
+    moved_wal: Option<String>,
 }
 
 impl Loading {
@@ -79,6 +80,7 @@ impl Loading {
         }
         let mut loader = Loader::of(state, &request.name, opened.label(SERVICE))?;
         let is_for_primary = is_for_primary(state, request, opened);
+        loader.check_initdb()?;
         if is_for_primary {
             loader.use_plain_postgres();
         }
@@ -120,6 +122,7 @@ impl Loading {
             is_for_primary,
             allows_empty: request.allows_empty,
             has_passwords: false,
+            moved_wal: loader.moved_wal(),
             command,
             job,
             listener,
@@ -179,19 +182,31 @@ impl Volumes {
         let Some(script) = Dump::passwords_script(&loading.command) else {
             return;
         };
+        let asked = self.present_passwords((&loading.volume, &loading.service), script, found);
+        if let Some(line) = asked.await {
+            let dump = std::mem::replace(&mut opened.content, Box::new(std::io::empty()));
+            opened.content = Box::new(Cursor::new(line).chain(dump));
+            loading.has_passwords = true;
+        }
+    }
+
+    /// The line that `script` prints in the running database.
+    pub(super) async fn present_passwords(
+        &self,
+        (volume, service): (&str, &str),
+        script: &str,
+        found: &v1::VolumeReply,
+    ) -> Option<Vec<u8>> {
         let began = Instant::now();
         loop {
-            let asked = self.ask_passwords(&loading.volume, script);
+            let asked = self.ask_passwords(volume, script);
             if let Ok(Some(line)) = timeout(PASSWORDS_WITHIN, asked).await {
-                let dump = std::mem::replace(&mut opened.content, Box::new(std::io::empty()));
-                opened.content = Box::new(Cursor::new(line).chain(dump));
-                loading.has_passwords = true;
-                return;
+                return Some(line);
             }
             // After a restore that has failed, the database is just starting again.
             let (state, now) = (self.raft.state(), self.raft.now());
             let is_starting = |task: &Task| {
-                task.service_name == loading.service
+                task.service_name == service
                     && task.is_member()
                     && task.restart.failures == 0
                     && now.since(task.status.at) < STARTS_WITHIN
@@ -200,7 +215,7 @@ impl Volumes {
                 || began.elapsed() > STARTS_WITHIN
                 || !state.tasks().any(is_starting)
             {
-                return;
+                return None;
             }
             sleep(POLL * 4).await;
         }
@@ -242,7 +257,7 @@ impl Volumes {
             "starting a separate container of {service} on an empty volume, without a network"
         ));
         let create = Command::CreateService {
-            id: id.clone(),
+            id,
             spec: Box::new(loading.job.clone()),
         };
         self.commit(create).await?;
@@ -260,22 +275,9 @@ impl Volumes {
             Err(error) => return Err(self.explain(error, loading, operation).await),
         };
         self.note("the dump is loaded; stopping its task".to_owned());
-        let removed = self.commit(Command::RemoveService { id: id.clone() }).await;
-        // A repeated proposal may find the job gone.
-        if self
-            .raft
-            .state()
-            .service(&id)
-            .is_some_and(|it| !it.removing)
-        {
-            removed?;
-        }
-        let mut states = self.raft.watch_state();
-        let stopped = states.wait_for(|state| state.service(&id).is_none());
-        stopped.await.map(drop).map_err(failed)?;
-        let collect = staged(operation, &operation.volumes[0], Kind::Collect(NOTHING));
-        let mut files = node.ask(collect).await?;
+        let mut files = self.collect(operation, node).await?;
         files.warnings = warnings;
+        files.warnings.extend(loading.moved_wal.clone());
         if sizes.is_pair && !loading.has_passwords && operation.kind != OperationKind::Verify {
             self.note(format!(
                 "the accounts of service {service} get their passwords from the backup, because no running database \
@@ -291,6 +293,30 @@ impl Volumes {
             ))),
             _ => Ok(files),
         }
+    }
+
+    /// Stops the job of an operation, and makes its scratch volume the staged data.
+    pub(super) async fn collect(
+        &self,
+        operation: &Operation,
+        node: &mut NodeLink,
+    ) -> Result<v1::VolumeReply> {
+        let id = loader::job_id(&operation.id);
+        let removed = self.commit(Command::RemoveService { id: id.clone() }).await;
+        // A repeated proposal may find the job gone.
+        if self
+            .raft
+            .state()
+            .service(&id)
+            .is_some_and(|it| !it.removing)
+        {
+            removed?;
+        }
+        let mut states = self.raft.watch_state();
+        let stopped = states.wait_for(|state| state.service(&id).is_none());
+        stopped.await.map(drop).map_err(failed)?;
+        let collect = staged(operation, &operation.volumes[0], Kind::Collect(NOTHING));
+        node.ask(collect).await
     }
 
     async fn explain(

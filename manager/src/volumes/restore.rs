@@ -24,6 +24,7 @@ use super::loading::Loading;
 use super::node::{NOTHING, NodeLink, any_copy, program, recorded, staged};
 use super::opened::{Opened, open, send};
 use super::primary::{check_cluster_dump, is_for_primary};
+use super::wal::Replaying;
 use super::{
     Result, VolumeDone, Volumes, blocking, failed, file_count, losses, named_node, planned,
     replaced_files, seconds, size,
@@ -63,6 +64,42 @@ pub struct VolumeRestore {
     pub replace: bool,
     /// The restore fails if the tasks take longer to stop.
     pub max_stop: Duration,
+}
+
+/// How a backup becomes the files of a volume.
+enum Method {
+    Unpack,
+    Load(Box<Loading>),
+    Replay(Box<Replaying>),
+}
+
+impl Method {
+    /// Fails before anything has changed.
+    fn plan(
+        state: &State,
+        request: &VolumeRestore,
+        opened: &Opened,
+        operation: &Operation,
+    ) -> Result<Self> {
+        if let Some(replaying) = Replaying::plan(state, request, opened, operation)? {
+            return Ok(Self::Replay(Box::new(replaying)));
+        }
+        let loading = Loading::plan(state, request, opened, operation)?;
+        Ok(loading.map(Box::new).map_or(Self::Unpack, Self::Load))
+    }
+
+    /// A sentence for the question before a restore.
+    fn describe(&self) -> Option<String> {
+        match self {
+            Self::Unpack => None,
+            Self::Load(loading) => Some(loading.describe()),
+            Self::Replay(replaying) => Some(replaying.describe()),
+        }
+    }
+
+    fn unpacks(&self) -> bool {
+        matches!(self, Self::Unpack)
+    }
 }
 
 impl VolumeRestore {
@@ -184,16 +221,16 @@ impl Volumes {
         operation.data = opened
             .data(state, name)
             .filter(|_| schema::tracks_data(state));
-        let loading = Loading::plan(state, request, &opened, &operation)?;
+        let method = Method::plan(state, request, &opened, &operation)?;
         let mut node = self.connect(&planned(operation.target.as_ref())?).await?;
         let found = node.ask(any_copy(name, Kind::Measure(NOTHING))).await?;
         let hostname = node.hostname.clone();
         let target = operation.target.as_ref().and_then(|id| state.node(id));
         let can_keep = target.is_some_and(|target| schema::can_load(state, target));
-        if loading.is_some() || (can_keep && !request.allows_data_loss) {
+        if !method.unpacks() || (can_keep && !request.allows_data_loss) {
             operation.kept_as = Some(kept::new_name(state, name, self.raft.now()));
         }
-        if loading.is_some()
+        if !method.unpacks()
             && request.max_stop == Operation::MAX_STOP
             && !loader::has_fallback(state, &operation)
         {
@@ -203,14 +240,9 @@ impl Volumes {
             unused_name(state, name).filter(|_| !anonymous_data::is_advised_copy(state, name));
         // The name in the backup is not mistyped: its service may be deployed afterwards.
         let is_own_name = opened.header.as_ref().is_some_and(|it| it.name == *name);
-        let mut reasons = Vec::from_iter(
-            loading
-                .as_ref()
-                .map(Loading::describe)
-                .filter(|_| !request.replace),
-        );
+        let mut reasons = Vec::from_iter(method.describe().filter(|_| !request.replace));
         reasons.extend(replaced_files(state, &operation, name, &found)?);
-        if loading.is_none() && operation.kept_as.is_some() && found.files > 0 {
+        if method.unpacks() && operation.kept_as.is_some() && found.files > 0 {
             reasons.extend(superseded_copies(state, &operation, &mut node).await?);
         }
         reasons.extend(unused.clone().filter(|_| !is_own_name && !request.replace));
@@ -226,7 +258,7 @@ impl Volumes {
             inner_volumes::directories(state, name)
         };
         let done = self
-            .exchange(driven, node, opened, loading, &found, inner_paths)
+            .exchange(driven, node, opened, method, &found, inner_paths)
             .await?;
         for warning in untied_writers::between(state, &self.raft.state()) {
             self.note(warning);
@@ -240,7 +272,7 @@ impl Volumes {
         driven: Driven,
         mut node: NodeLink,
         mut opened: Opened,
-        mut loading: Option<Loading>,
+        mut method: Method,
         found: &v1::VolumeReply,
         inner_paths: Vec<String>,
     ) -> Result<VolumeDone> {
@@ -254,19 +286,29 @@ impl Volumes {
         let is_outdated =
             last.is_some_and(|it| opened.is_older_than(it.at)) && !opened.is_replayed();
         let work = async {
-            if let Some(loading) = &mut loading {
+            if let Method::Load(loading) = &mut method {
                 self.keep_passwords(loading, found, &mut opened).await;
             }
-            let mut staged = self
-                .stage(operation, opened, &mut node, inner_paths)
-                .await?;
+            let mut staged = match &method {
+                Method::Replay(replaying) => {
+                    self.stage_replay(replaying, operation, Some(found)).await?
+                }
+                _ => {
+                    self.stage(operation, opened, &mut node, inner_paths)
+                        .await?
+                }
+            };
             let services = driven.hold().await?;
             let measure = any_copy(name, Kind::Measure(NOTHING));
             let has_files = found.files > 0 || node.ask(measure).await?.files > 0;
-            if let Some(loading) = &loading {
-                staged = self
-                    .make_files(loading, operation, &mut node, staged.bytes)
-                    .await?;
+            match &method {
+                Method::Unpack => {}
+                Method::Load(loading) => {
+                    staged = self
+                        .make_files(loading, operation, &mut node, staged.bytes)
+                        .await?
+                }
+                Method::Replay(replaying) => replaying.check_service(&self.raft.state())?,
             }
             driven.take(Action::Install, Phase::Installing).await?;
             Ok((staged, services, has_files))
@@ -287,7 +329,7 @@ impl Volumes {
                 "The earlier data {is} in volume {kept}, which `swarmlet volume ls --copies` lists. Check the restored data \
                  first. To delete the earlier data, run `swarmlet volume rm --node {hostname} {kept}`."
             ));
-            if loading.is_none() {
+            if method.unpacks() {
                 said.push("The next restore of files replaces this copy.".to_owned());
             }
         }
@@ -307,14 +349,21 @@ impl Volumes {
         let target = request.node.as_deref().map(|it| named_node(state, it));
         let plan = plan_verify(state, &request.name, target.transpose()?)?;
         let operation = new_operation(plan, request.max_stop)?;
-        let loading = Loading::plan(state, request, &opened, &operation)?;
+        let method = Method::plan(state, request, &opened, &operation)?;
         let mut node = self.connect(&planned(operation.target.as_ref())?).await?;
         let driven = self.begin(operation).await?;
         let work = async {
-            let mut staged = self
-                .stage(&driven.operation, opened, &mut node, Vec::new())
-                .await?;
-            if let Some(loading) = &loading {
+            let mut staged = match &method {
+                Method::Replay(replaying) => {
+                    self.stage_replay(replaying, &driven.operation, None)
+                        .await?
+                }
+                _ => {
+                    self.stage(&driven.operation, opened, &mut node, Vec::new())
+                        .await?
+                }
+            };
+            if let Method::Load(loading) = &method {
                 staged = self
                     .make_files(loading, &driven.operation, &mut node, staged.bytes)
                     .await?;

@@ -285,9 +285,15 @@ async fn restore_stored(
         };
         return Box::pin(volumes.restore_at(asked, target, (&given, key), consume)).await;
     }
-    let is_chosen = (asked.set.is_some() && !asked.is_set_implied)
-        || asked.from.as_ref().is_some_and(|from| *from != asked.name)
-        || backup_sets::names_object(&given);
+    let is_named =
+        (asked.set.is_some() && !asked.is_set_implied) || backup_sets::names_object(&given);
+    if !is_named
+        && asked.path.is_none()
+        && Box::pin(volumes.has_latest(asked, (&given, key))).await?
+    {
+        return Box::pin(volumes.restore_at(asked, Target::Latest, (&given, key), consume)).await;
+    }
+    let is_chosen = is_named || asked.from.as_ref().is_some_and(|from| *from != asked.name);
     if is_chosen || asked.is_export || asked.is_rehearsal || asked.path.is_some() {
         return restore_saved(volumes, key, given, asked).await;
     }

@@ -124,6 +124,20 @@ impl Loader {
         &self.parent.spec.name
     }
 
+    /// The container that writes to the volume.
+    #[must_use]
+    pub fn container(&self) -> &ContainerSpec {
+        &self.parent.spec.task.containers[0]
+    }
+
+    /// Where that container has the volume.
+    #[must_use]
+    pub fn target(&self) -> &str {
+        let mut mounts = self.container().mounts.iter();
+        let own = mounts.find(|mount| mount.source == self.volume && mount.is_written());
+        own.map_or("", |mount| &mount.target)
+    }
+
     /// The load command in the present mark of the volume.
     #[must_use]
     pub fn command(&self) -> Option<String> {
@@ -158,6 +172,7 @@ impl Loader {
     /// # Errors
     /// The volume cannot be replaced, or the container needs another volume that is missing.
     pub fn job(&self, state: &State, operation: &Operation) -> Result<ServiceSpec, Refused> {
+        self.check_wal_mount()?;
         let (parent, own) = (&self.parent, &self.parent.spec.task);
         let name = inherit::name(parent, &format!("load-{}", operation.id.short()));
         let mut job = inherit::job(state, parent, name, None, &OneOffCommand::default());
@@ -179,6 +194,7 @@ impl Loader {
                 container.engine.devices.clear();
             }
             self.name_loopback(container);
+            self.keep_wal_inside(container);
             self.replace_mounts(state, operation, container)?;
         }
         job.normalize();
@@ -227,7 +243,7 @@ impl Loader {
                      start because its host is lost, first run `swarmlet volume rm {name}`"
                 )));
             }
-            if !is_own && !is_shut_out(mount) {
+            if !is_own && !is_shut_out(mount) && !self.is_lost_wal(state, operation, mount) {
                 if is_at_hand(state, operation, name) {
                     let is_new =
                         state.volume(name).is_none() && mount.options.volume.driver.is_plain();
@@ -342,7 +358,7 @@ pub fn has_fallback(state: &State, operation: &Operation) -> bool {
 }
 
 /// Whether the target has another volume of the container, or may create it.
-fn is_at_hand(state: &State, operation: &Operation, name: &str) -> bool {
+pub(super) fn is_at_hand(state: &State, operation: &Operation, name: &str) -> bool {
     state.volume(name).is_none_or(|volume| {
         let is_lost = matches!(
             presence(state, volume),

@@ -242,3 +242,34 @@ fn a_load_locks_its_volume_and_a_rehearsal_does_not() {
     assert!(take(&mut world, &planned(Ok(load)), Action::Succeed));
     world.ok(backup);
 }
+
+#[test]
+fn wal_outside_the_volume_moves_inside_or_is_refused() {
+    const DIRECTORY: &str = "POSTGRES_INITDB_WALDIR=";
+    for (variable, is_moved, is_loadable) in [
+        ("POSTGRES_INITDB_WALDIR=/wal/files", true, true),
+        ("POSTGRES_INITDB_WALDIR=/data/wal", false, true),
+        ("POSTGRES_INITDB_ARGS=-k --waldir=/wal", true, false),
+        ("POSTGRES_INITDB_ARGS=-X/wal", true, false),
+        ("POSTGRES_INITDB_ARGS=-X /data/wal", false, true),
+    ] {
+        let world = world(|db| db.task.containers[0].env.push(variable.to_owned()));
+        let loader = Loader::of(&world.state, "data", None).unwrap();
+        let restore = planned(plan_restore(&world.state, "data", None));
+        let job = crate::wal::physical::job(&loader, &world.state, &restore).unwrap();
+        assert_eq!(job.validate(), Ok(()));
+        assert_eq!(mounts(&job), ["/data:0", "/wal:wal"]);
+        let is_blank = job.task.containers[0].env == [DIRECTORY];
+        assert_eq!(is_blank, is_moved && is_loadable, "{variable}");
+        assert_eq!(loader.moved_wal().is_some(), is_moved, "{variable}");
+        assert_eq!(loader.check_initdb().is_ok(), is_loadable, "{variable}");
+    }
+    let world = world(|db| {
+        let mounts = db.task.containers[0].mounts.iter_mut();
+        for mount in mounts.filter(|mount| mount.source == "wal") {
+            mount.target = "/data/pg_wal".to_owned();
+        }
+    });
+    let rehearsal = planned(plan_verify(&world.state, "data", None));
+    assert!(job(&world, "data", &rehearsal).is_err());
+}

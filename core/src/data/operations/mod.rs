@@ -66,6 +66,7 @@ mod restart;
 mod simulation;
 #[cfg(test)]
 mod tests;
+mod wal_directory;
 mod work;
 
 use std::time::Duration;

@@ -6,6 +6,7 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use super::names::{ArchiveId, Fork, Piece, checksum};
+use super::origin::Origin;
 use crate::model::{Timestamp, WalCursor};
 
 /// The longest anchor. It has several records, each with a checksum and the position of its predecessor.
@@ -38,6 +39,10 @@ pub struct Probe {
     pub ancestors: BTreeMap<u32, u64>,
     /// The names in `pg_wal`.
     pub files: BTreeSet<String>,
+    /// When a configuration file was last changed.
+    pub settings_changed_at: Option<Timestamp>,
+    /// The last physical restore.
+    pub origin: Option<Origin>,
 }
 
 /// Why the output of a probe gives nothing to archive.
@@ -143,6 +148,8 @@ impl FromStr for Probe {
             directory: text("directory")?.to_owned(),
             ancestors: ancestors.ok_or(InvalidProbe::Lacks("ancestor"))?,
             files: values("file").map(str::to_owned).collect(),
+            settings_changed_at: number("settings").ok().map(Timestamp),
+            origin: text("origin").and_then(str::parse).ok(),
         })
     }
 }
@@ -180,6 +187,9 @@ impl Probe {
         }
         if cursor.time.since(self.read_at) > CLOCK_TOLERANCE {
             return Err(Discontinuity::AheadOfClock);
+        }
+        if let Some(discontinuity) = self.restore_since(cursor) {
+            return Err(discontinuity);
         }
         let (mut timeline, mut position) = (
             cursor.timeline,
@@ -292,7 +302,7 @@ impl Probe {
         owner.map_or(self.timeline, |(timeline, _)| *timeline)
     }
 
-    fn history(&self, timeline: u32) -> String {
+    pub(super) fn history(&self, timeline: u32) -> String {
         let ancestors = self.ancestors.range(..timeline);
         let line =
             |(timeline, fork): (&u32, &u64)| format!("{timeline}\t{}\tfailover\n", lsn(*fork));

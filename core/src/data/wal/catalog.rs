@@ -45,6 +45,10 @@ pub struct Recovery {
     pub extra_us: u32,
     /// The time of the resulting state.
     pub time: Timestamp,
+    /// The last change of the configuration files up to then, unless the base has it.
+    pub settings: Option<Timestamp>,
+    /// The replay that gives the files of an inherited base. See [`whole`](Self::whole).
+    pub(super) parent: Option<Box<Self>>,
     /// Whether the archive has pieces that do not follow these.
     pub(super) has_gap: bool,
 }
@@ -253,7 +257,10 @@ impl Catalog {
                 Object::Marker(base) => Some(*base),
                 _ => None,
             });
-            markers.filter(|base| objects.contains(&Object::Files(base.begun)))
+            markers.filter(|base| {
+                objects.contains(&Object::Files(base.begun))
+                    || self.parent_of(archive, *base).is_some()
+            })
         });
         Vec::from_iter(bases).into_iter()
     }
@@ -320,14 +327,44 @@ impl Catalog {
         base: Base,
         target: Target,
     ) -> Option<Recovery> {
+        let recovery = self.replay_until(archive, base, target, u32::MAX)?;
+        // An idle database has no piece after a change of its settings.
+        let is_open = target == Target::Latest && !recovery.has_gap;
+        let mut objects = self.archives.get(&archive)?.iter().rev();
+        let settings = objects.find_map(|object| match *object {
+            Object::Settings(time) if is_open || time <= recovery.time => Some(time),
+            _ => None,
+        });
+        Some(Recovery {
+            settings: settings.filter(|time| base.may_lack_settings(*time)),
+            ..recovery
+        })
+    }
+
+    /// As [`replay`](Self::replay), without the timelines after `last`.
+    pub(super) fn replay_until(
+        &self,
+        archive: ArchiveId,
+        base: Base,
+        target: Target,
+        last: u32,
+    ) -> Option<Recovery> {
+        let (parent, history) = match self.parent_of(archive, base) {
+            Some(parent) => Some(self.lineage(archive, base, parent)?).unzip(),
+            None => (None, None),
+        };
+        // The end of an inherited base may be far before its time.
+        let mut has_base_time = parent.is_none();
         let mut recovery = Recovery {
             archive,
             base,
             pieces: Vec::new(),
-            history: None,
+            history,
             target,
             extra_us: 0,
             time: base.time,
+            settings: None,
+            parent: parent.map(Box::new),
             has_gap: false,
         };
         let (mut timeline, mut position) = (base.timeline, base.start);
@@ -335,7 +372,7 @@ impl Catalog {
         let later = self
             .pieces(archive, base.timeline, base.start)
             .filter(|piece| (piece.timeline, piece.end) > (base.timeline, base.start));
-        for piece in later {
+        for piece in later.take_while(|piece| piece.timeline <= last) {
             // After a gap, the new timeline would stand in for times whose commits the failover may have discarded.
             if piece.timeline > timeline && !recovery.has_gap {
                 let is_first = piece.start % archive.segment_bytes == 0 && piece.start < piece.end;
@@ -369,14 +406,16 @@ impl Catalog {
                 position = piece.end;
             }
             recovery.time = recovery.time.max(piece.time.before(lead));
+            has_base_time |= piece.time >= base.time;
             if let Target::Time(time) = target
+                && has_base_time
                 && time <= recovery.time
                 && position >= base.end
             {
                 return Some(Recovery { time, ..recovery });
             }
         }
-        (target == Target::Latest && position >= base.end && position > base.start)
+        (target == Target::Latest && has_base_time && position >= base.end && position > base.start)
             .then_some(recovery)
     }
 }

@@ -4,8 +4,8 @@
 //! archive   leader ─ probe, every 8 s ─▶ primary ══ new bytes of pg_wal ══▶ leader: seal ══▶ destination
 //!           leader ─ after each dump ──▶ primary ══ pg_basebackup ════════▶ leader: seal ══▶ destination
 //!
-//! restore   names ─▶ base and pieces ══▶ manager: find the last record ══▶ container of the base's image, without a network
-//!                                                    today's restore or export ◀══ dump ══╯
+//! restore   names ─▶ base and pieces ══▶ manager: find the last record ══▶ a container without a network
+//!                                  its directory becomes the volume (`physical.rs`), or it makes a dump (`replay.rs`)
 //! ```
 //!
 //! Scripts in the database's container do the work (`model/dumps/postgres-wal.sh`), so the image needs no program, key or
@@ -40,7 +40,7 @@
 //! | the database's clock goes back by minutes | the same |
 //! | the database writes WAL that cannot be replayed: an untested version, a tablespace, `wal_level=minimal` | the archive ends; a problem |
 //! | the destination loses an object | a gap at the next listing, within the archive |
-//! | a restore replaces the database | a new archive; the old one stays, so the restore can be undone |
+//! | a restore replaces the database | a new archive, which may inherit a base (`origin.rs`); the old one stays, so the restore can be undone |
 //! | an object is damaged or foreign, or the replay fails | a chosen time fails before any change; lost data gets the newest state that works, and a finding |
 
 mod archiving;
@@ -48,6 +48,8 @@ mod catalog;
 mod cover;
 mod misdated;
 mod names;
+mod origin;
+pub mod physical;
 mod records;
 mod replay;
 mod retention;
@@ -63,6 +65,7 @@ pub use archiving::{ANCHOR_BYTES, Discontinuity, InvalidProbe, Probe, Span, Tran
 pub use catalog::{Catalog, Recovery, Target, Unreachable};
 pub use cover::{FAILING_AFTER, uncovered_migration, without_base};
 pub use names::{ArchiveId, Base, FOLDER, Fork, Object, Piece, checksum, folder, image_id};
+pub use origin::{Inheritance, Origin};
 pub use records::{InvalidWal, PAGE_BYTES, Scanner, Stop};
 pub use replay::{image_of, keep_images, plan_replay, replay_job};
 pub use retention::horizon;

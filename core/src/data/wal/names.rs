@@ -7,11 +7,14 @@
 //!     TIMELINE-PARENT-FORK.history                                PostgreSQL's file, before the timeline's first piece
 //!     BEGUN.base                                                  a tar archive of pg_basebackup
 //!     BEGUN-TIMELINE-START-END-TIME-IMAGE.complete                empty: the base and its WAL are stored
+//!     BEGUN-PARENT.origin                                         empty: this base is inherited from that archive
+//!     TIME.settings                                               a tar archive of the configuration files from then on
 //! ```
 //!
 //! They are not below the cluster's sets, because each check of those would list thousands of pieces.
 
 use std::fmt;
+use std::time::Duration;
 
 use crate::backup_sets::{parse_time, time_name};
 use crate::model::{Location, Timestamp};
@@ -81,10 +84,15 @@ pub enum Object {
     Marker(Base),
     /// The files of the base that was begun at this time.
     Files(Timestamp),
+    /// Takes the place of the files of the base that was begun at the first time: they are in the archive that was
+    /// started at the second. See [`Origin`](super::Origin).
+    Origin(Timestamp, Timestamp),
     /// A piece of WAL.
     Piece(Piece),
     /// A history file.
     History(Fork),
+    /// The configuration files, as they were changed at this time. The WAL does not have them.
+    Settings(Timestamp),
 }
 
 /// The folder with the archives of a cluster's volumes.
@@ -167,6 +175,10 @@ impl ArchiveId {
                 format!("{timeline:08X}-{parent:08X}-{position:016X}.history")
             }
             Object::Files(begun) => format!("{}.base", exact_name(*begun)),
+            Object::Origin(begun, parent) => {
+                format!("{}-{}.origin", exact_name(*begun), time_name(*parent))
+            }
+            Object::Settings(time) => format!("{}.settings", exact_name(*time)),
             Object::Marker(Base {
                 begun,
                 timeline,
@@ -210,6 +222,8 @@ impl ArchiveId {
                 position: number(position)?,
             }),
             ("base", [begun]) => Object::Files(parse_exact(begun)?),
+            ("origin", [begun, parent]) => Object::Origin(parse_exact(begun)?, parse_time(parent)?),
+            ("settings", [time]) => Object::Settings(parse_exact(time)?),
             ("complete", [begun, own, start, end, time, image]) => Object::Marker(Base {
                 begun: parse_exact(begun)?,
                 timeline: timeline(own)?,
@@ -221,6 +235,13 @@ impl ArchiveId {
             _ => return None,
         };
         (archive.path(&object) == path).then_some((archive, object))
+    }
+}
+
+impl Base {
+    /// Whether its files may lack the settings of this time. The clocks of the database and the cluster may differ.
+    pub(super) fn may_lack_settings(self, changed_at: Timestamp) -> bool {
+        changed_at > self.begun.before(Duration::from_secs(60))
     }
 }
 

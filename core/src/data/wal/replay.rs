@@ -118,8 +118,6 @@ pub fn replay_job(state: &State, operation: &Operation, image: &str) -> ServiceS
             .map(|stored| stored.content.clone())
             .or_else(|| known?.stored_image.clone()),
         registry_auth: same_source.find_map(|container| container.registry_auth.clone()),
-        entrypoint: ["sh", "-c"].map(str::to_owned).into(),
-        args: vec!["trap exit TERM; while sleep 1; do :; done".to_owned()],
         env: vec![format!("PGDATA={SCRATCH}/data")],
         labels: [(OneOff::LABEL.to_owned(), OneOff::LOAD.to_owned())].into(),
         mounts: vec![Mount {
@@ -136,7 +134,7 @@ pub fn replay_job(state: &State, operation: &Operation, image: &str) -> ServiceS
         ..ContainerSpec::default()
     };
     container.settings.user = Some("0".to_owned());
-    container.settings.stop_signal = Some("SIGTERM".to_owned());
+    await_scripts(&mut container);
     let mut task = TaskSpec {
         containers: vec![container],
         networks: vec![Attachment {
@@ -165,4 +163,11 @@ pub fn replay_job(state: &State, operation: &Operation, image: &str) -> ServiceS
     job.lb.endpoint_mode = Some(EndpointMode::Dnsrr);
     job.normalize();
     job
+}
+
+/// Replaces the program of a container with one that only waits.
+pub(super) fn await_scripts(container: &mut ContainerSpec) {
+    container.entrypoint = ["sh", "-c"].map(str::to_owned).into();
+    container.args = vec!["trap exit TERM; while :; do sleep 60 & wait; done".to_owned()];
+    container.settings.stop_signal = Some("SIGTERM".to_owned());
 }

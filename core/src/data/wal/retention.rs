@@ -29,9 +29,11 @@ impl Catalog {
             let known = last.entry(archive.data).or_insert(None);
             *known = known.or_else(|| Some((archive, self.newest_in(archive)?.base)));
         }
-        let mut expired = Vec::new();
-        for (&archive, objects) in &self.archives {
-            let mut kept = Vec::from_iter(self.bases(archive).filter(|base| base.time > horizon));
+        let (mut expired, mut inherited) = (Vec::new(), Vec::new());
+        for (&archive, objects) in self.archives.iter().rev() {
+            let is_wanted =
+                |base: &Base| base.time > horizon || inherited.contains(&(archive, base.begun));
+            let mut kept = Vec::from_iter(self.bases(archive).filter(is_wanted));
             let mut older = self
                 .bases(archive)
                 .rev()
@@ -44,6 +46,8 @@ impl Catalog {
                     .filter(|(of, _)| *of == archive)
                     .map(|(_, base)| base),
             );
+            let parent = |base: &Base| Some((self.parent_of(archive, *base)?, base.begun));
+            inherited.extend(kept.iter().filter_map(parent));
             let is_open = self.archives.keys().next_back() == Some(&archive);
             let recent = if is_open {
                 horizon.before(LONGEST_BASE)
@@ -63,7 +67,9 @@ impl Catalog {
                         |base: &Base| (piece.timeline, piece.end) > (base.timeline, base.start);
                     kept.iter().any(follows)
                 }
-                Object::History(_) => is_open || !kept.is_empty(),
+                Object::Settings(time) if kept.is_empty() => time > recent,
+                Object::Settings(time) => kept.iter().any(|base| base.may_lack_settings(time)),
+                Object::History(_) | Object::Origin(..) => is_open || !kept.is_empty(),
             };
             expired.extend(
                 objects
@@ -72,6 +78,7 @@ impl Catalog {
                     .map(|object| (archive, *object)),
             );
         }
+        expired.sort();
         expired
     }
 }

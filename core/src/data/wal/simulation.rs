@@ -27,6 +27,8 @@ enum Event {
     /// Old files return under the same system identifier and timeline, and the database writes on.
     Rewind(usize),
     Restore,
+    /// A physical restore to one of the times that can be reached.
+    GoBack(usize),
     /// The leader stores at most this many pieces.
     Archive(usize),
     Note,
@@ -100,6 +102,7 @@ impl World {
                 self.write(9);
                 self.whole_since = None;
             }
+            Event::GoBack(choice) => self.go_back(choice),
             Event::Archive(pieces) => self.archive(pieces),
             Event::Note => self.noted = self.status.clone(),
             Event::NewLeader => self.status = self.noted.clone(),
@@ -126,6 +129,58 @@ impl World {
             self.noted = self.status.clone();
         }
         self.truth.insert(self.now, self.wal.clone());
+    }
+
+    fn go_back(&mut self, choice: usize) {
+        let catalog = self.catalog();
+        let reachable = self.truth.iter().filter_map(|(time, truth)| {
+            let recovery = catalog.recovery(Target::Time(*time)).ok()?;
+            let has_stop = recovery
+                .history
+                .is_none_or(|fork| index(fork.position) < truth.len());
+            let is_true = self.assemble(&recovery)?.starts_with(truth);
+            (has_stop && is_true).then(|| (recovery, truth.clone()))
+        });
+        let reachable = Vec::from_iter(reachable);
+        let Some((recovery, wal)) = reachable.get(choice % reachable.len().max(1)) else {
+            return;
+        };
+        // The stop of the replaced database waits for its last WAL.
+        self.archive(usize::MAX);
+        self.truth.insert(self.now, self.wal.clone());
+        self.now = self.now.after(Duration::from_secs(2));
+        self.truncate(usize::MAX);
+        let (parent, fork) = (recovery.pieces.last().unwrap().timeline, wal.len() as u64);
+        self.wal.clone_from(wal);
+        self.write(1);
+        let timeline = self.catalog().last_timeline().max(self.probe.timeline) + 1;
+        self.probe.ancestors = [(parent, fork * UNIT)].into();
+        self.probe.timeline = timeline;
+        self.probe.origin = Some(Origin {
+            timeline,
+            end: (fork + 1) * UNIT,
+            parent: recovery.archive.started,
+            begun: recovery.base.begun,
+            serves_since: self.now,
+        });
+        for _ in 0..2 {
+            self.archive(usize::MAX);
+        }
+        self.whole_since = Some(self.now);
+    }
+
+    fn begin(&mut self, probe: &Probe) -> WalCursor {
+        let begun = probe.begin(Timestamp(0), self.now);
+        let Some(heir) = probe.inherit(&begun) else {
+            return begun;
+        };
+        for object in [Object::History(heir.history.0)]
+            .iter()
+            .chain(&heir.objects)
+        {
+            self.objects.insert(heir.archive.path(object), Vec::new());
+        }
+        heir.cursor
     }
 
     fn write(&mut self, units: usize) {
@@ -197,7 +252,7 @@ impl World {
             .status
             .cursor
             .clone()
-            .unwrap_or_else(|| probe.begin(Timestamp(0), self.now));
+            .unwrap_or_else(|| self.begin(&probe));
         let archive = ArchiveId::parse(&cursor.archive).unwrap();
         let anchor = probe
             .anchor(archive, &cursor)
@@ -289,9 +344,9 @@ impl World {
 
     /// `None` if overlapping pieces differ, which fails a replay.
     fn assemble(&self, recovery: &Recovery) -> Option<Vec<u64>> {
-        let content = |object| &self.objects[&recovery.archive.path(&object)];
+        let content = |object| &self.objects[&recovery.home(&object).path(&object)];
         let mut wal = content(Object::Files(recovery.base.begun)).clone();
-        for piece in &recovery.pieces {
+        for piece in &recovery.whole().pieces {
             let (known, new) =
                 content(Object::Piece(*piece)).split_at(wal.len() - index(piece.start));
             wal.ends_with(known).then(|| wal.extend(new))?;
@@ -332,6 +387,7 @@ fn event() -> impl Strategy<Value = Event> {
         14 => (1..5_usize).prop_map(Event::Archive),
         4 => Just(Event::Base),
         4 => (0..4_usize).prop_map(Event::Failover),
+        3 => (0..99_usize).prop_map(Event::GoBack),
         2 => Just(Event::Note),
         2 => Just(Event::NewLeader),
         3 => Just(Event::Expire),

@@ -82,6 +82,20 @@ fn without(objects: &[Object], lost: Object) -> Vec<Object> {
         .collect()
 }
 
+#[test]
+fn a_recovery_has_the_settings_of_its_time() {
+    let changes = [25, 45, 60].map(|time| Object::Settings(at(time)));
+    let catalog = catalog(&[&two_bases()[..], &changes].concat());
+    for (target, expected) in [
+        (Target::Time(at(24)), None),
+        (Target::Time(at(25)), Some(25)),
+        (Target::Time(at(50)), Some(45)),
+        (Target::Latest, Some(60)),
+    ] {
+        assert_eq!(catalog.recovery(target).unwrap().settings, expected.map(at));
+    }
+}
+
 /// Releases must keep reading these.
 #[test]
 fn names_are_stable() {
@@ -100,6 +114,11 @@ fn names_are_stable() {
             "000000020000000000000002-0000000000-0000000000-19700101T000001.000Z.check",
         ),
         (fork, "0000000A-00000001-0000000500000000.history"),
+        (Object::Settings(at(2)), "19700101T000002.000Z.settings"),
+        (
+            Object::Origin(at(2), at(1)),
+            "19700101T000002.000Z-19700101T000001Z.origin",
+        ),
         (base(16, 2)[1], "19700101T000002.000Z.base"),
         (
             base(16, 2)[0],

@@ -77,7 +77,6 @@ swap="DO \$\$ BEGIN
 END \$\$; DROP DATABASE swarmlet_old WITH (FORCE)"
 
 edits='/^DROP DATABASE (IF EXISTS )?postgres;$/d
-    s/^(DROP DATABASE (IF EXISTS )?template1);$/\1 WITH (FORCE);/
     s/^CREATE DATABASE postgres (.*;)$/CREATE DATABASE swarmlet_new \1 :swap;/
     /^\\connect postgres$/ { p; s/.*/:grant_rewind;/; }'
 
@@ -128,12 +127,16 @@ load_primary() {
     check_replaceable
     find_kept_roles
     read_roles
+    pause_workers
     empty_primary
     replace_roles
     run_dump -v swap="$swap" -v grant_rewind="$grant_rewind" | {
         follow 1
         judge_failures
     }
+    resume_workers
+    in_each_database "SELECT format('SELECT %s.timescaledb_post_restore()', extnamespace::regnamespace) FROM pg_extension
+        WHERE extname = 'timescaledb' \\gexec" >/dev/null
     await_standbys
 }
 

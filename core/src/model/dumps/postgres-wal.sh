@@ -4,8 +4,7 @@
 # probe       prints where the WAL ends, for `Probe`
 # describe    prints what a replay must know, and the unlogged tables
 # base        prints a base, if the image can replay it
-# replayed    checks the result of postgres-replay.sh, and prints the unlogged tables
-# replay-dump prints its dump
+# settings    prints the configuration files as a tar archive
 # Users may drop the database `postgres`. CREATE DATABASE waits 5 s for sessions in its template, and these are brief.
 export PGDATABASE=template1 PGAPPNAME=swarmlet-backup
 # The owner of a database must not choose which functions the superuser calls.
@@ -70,13 +69,24 @@ probe() {
     [ -z "$obstacle" ] || fail "continuous backups do not work with this database: $obstacle"
     case $position in keep*) keep_wal ;; esac
     printf '%s\n' "$position"
+    (cd "${PGDATA:-/nonexistent}" && print_changes) 2>/dev/null || :
 }
 
-in_each_database() {
-    names=$(sql -c "SELECT datname FROM pg_database WHERE datallowconn AND datconnlimit <> -2 AND datname !~ '\\n'")
-    printf '%s\n' "$names" | while IFS= read -r name; do
-        printf '%s\n' "$1" | PGDATABASE=$name sql
-    done
+# A physical restore writes it, for `Origin`.
+origin_file=swarmlet.origin
+
+# Runs a command with the configuration files below the working directory.
+in_settings() {
+    for file in ./*.conf ./*/*.conf; do [ ! -f "$file" ] || [ -h "$file" ] || set -- "$@" "$file"; done
+    "$@"
+}
+
+# Prints what the WAL does not tell: the last restore, and the last change of the settings in milliseconds.
+print_changes() {
+    [ ! -e $origin_file ] || echo "origin $(cat $origin_file) $(sql -c \
+        'SELECT ceil(extract(epoch FROM pg_postmaster_start_time()) * 1000)::int8')"
+    command -v tar >/dev/null &&
+        in_settings stat -c '%Z %z' ./*.d | sed -n 's/^\([0-9]*\) [^.]*\.\([0-9]\{3\}\).*/settings \1\2/p' | sort | tail -n 1
 }
 
 # A line break in a name would let its owner add lines of other kinds.
@@ -85,12 +95,34 @@ print_unlogged() {
         FROM pg_class WHERE relpersistence = 'u' AND relkind = 'r' ORDER BY 1 LIMIT 21"
 }
 
-# Other settings could make a replay archive, wait or connect. These two decide how its dump reads.
+usual_layout='its data in PGDATA, owned by postgres'
+
+# What the files of a database depend on: the major version `$1`, the layout `$2`, the superuser `$3` and the C library.
+print_platform() {
+    printf 'platform %s\n' "version PostgreSQL $1" "layout $2" "user the superuser $3" \
+        "libc $(getconf GNU_LIBC_VERSION 2>/dev/null || echo another C library than glibc)"
+}
+
+# The versions that the libraries report now, for the collations that initdb has found.
+print_collations() {
+    sql -c "SELECT format('platform collations collations of version %s (%s)', max(version) FILTER (WHERE collname = 'und-x-icu'),
+        left(md5(string_agg(version, ',' ORDER BY oid)), 8))
+        FROM pg_collation, pg_collation_actual_version(oid) AS version WHERE collprovider IN ('c', 'i') AND oid < 16384"
+}
+
+# Other settings could make a replay archive, wait or connect. These decide how its dump reads, and limit its memory.
 describe() {
-    sql -c "SELECT format('setting %s = %L', name, setting) FROM pg_settings WHERE name IN ('shared_preload_libraries', 'lc_monetary')
+    sql -c "SELECT format('setting %s = %L', name, setting) FROM pg_settings
+            WHERE name IN ('shared_preload_libraries', 'lc_monetary', 'password_encryption')
+                OR CASE name WHEN 'shared_buffers' THEN setting::int < 16384 END
         UNION ALL SELECT 'user ' || current_user
+        UNION ALL SELECT 'slot ' || slot_name FROM pg_replication_slots WHERE NOT temporary
         UNION ALL SELECT 'size ' || sum(pg_database_size(oid)) FROM pg_database"
     printf 'stamp %s\n' "$(stamp POSTGRES_PASSWORD "$PGUSER:$password")"
+    owner=$(stat -c %U "${PGDATA:-}/postmaster.pid" 2>/dev/null) || owner=
+    case $(id -u):$owner in 0:postgres | [1-9]*:?*) layout=$usual_layout ;; *) layout='another directory or owner' ;; esac
+    print_platform "$(sql -c "SELECT current_setting('server_version_num')::int / 10000")" "$layout" "$PGUSER"
+    print_collations || :
     print_unlogged
 }
 
@@ -114,16 +146,6 @@ check_image() {
     grep '^postgres:' /etc/passwd >/dev/null || fail "a restore would need the user postgres, which the image lacks: add it to the image"
 }
 
-# A prepared transaction would block the dump. DROP DATABASE hides its database long before it commits.
-check_replay() {
-    [ "$(sql -c "SELECT pg_last_wal_replay_lsn() >= '$stop_end'")" = t ] || fail "the replay has ended before $stop_end"
-    sql -c "UPDATE pg_database SET datconnlimit = -1
-        WHERE datconnlimit = -2 AND pg_stat_file(format('base/%s/pg_filenode.map', oid), true) IS DISTINCT FROM NULL"
-    in_each_database "SELECT format('ROLLBACK PREPARED %L', gid) FROM pg_prepared_xacts WHERE database = current_database() \\gexec"
-    echo replayed
-    print_unlogged
-}
-
 case $1 in
 probe) probe ;;
 describe) describe ;;
@@ -131,9 +153,5 @@ base)
     check_image
     pg_basebackup --no-password --pgdata - --format tar --wal-method "$(wal_method)" --checkpoint fast --no-manifest --label swarmlet
     ;;
-replayed) check_replay ;;
-replay-dump)
-    pg_dumpall --no-password --clean --if-exists
-    printf '%s\n' "$stamp"
-    ;;
+settings) cd "$PGDATA" && in_settings tar -c -f - ;;
 esac

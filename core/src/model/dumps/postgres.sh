@@ -5,9 +5,18 @@ user=$(setting POSTGRES_USER PATRONI_SUPERUSER_USERNAME)
 password=$(setting POSTGRES_PASSWORD PGPASSWORD PATRONI_SUPERUSER_PASSWORD)
 # postgres-primary.sh sets these: further commands for `annotate`, and the file that names the latest load.
 edits='' turn=''
-unset PGHOSTADDR PGSERVICE PGDATABASE
-export PGUSER="${user:-postgres}" PGPASSWORD="$password"
-export PGOPTIONS='-c client_min_messages=warning -c statement_timeout=0 -c default_transaction_read_only=off'
+unset PGHOSTADDR PGSERVICE PGDATABASE PGTZ PGDATESTYLE
+export PGUSER="${user:-postgres}" PGPASSWORD="$password" PGOPTIONS=
+
+# These outrank the settings of the server, its databases and its roles.
+fix_settings() {
+    for fixed; do PGOPTIONS="$PGOPTIONS -c $fixed"; done
+}
+fix_settings client_min_messages=warning statement_timeout=0 lock_timeout=0 idle_in_transaction_session_timeout=0 \
+    default_transaction_read_only=off 'default_transaction_isolation=read\ committed' exit_on_error=off \
+    standard_conforming_strings=on array_nulls=on transform_null_equals=off quote_all_identifiers=off
+# Any server reads these formats in the same way. A load keeps the server's own, with which it computes materialized views.
+case $1 in *load) ;; *) fix_settings DateStyle=ISO,MDY TimeZone=UTC IntervalStyle=postgres ;; esac
 
 # The image's temporary first server has no TCP address, and is never the container's first process.
 is_ready() {
@@ -25,6 +34,13 @@ is_ready() {
 sql() {
     [ -z "$turn" ] || [ "$(cat "$turn")" = $$ ] || fail "a later restore has begun"
     psql --no-psqlrc --no-password -qAt -v ON_ERROR_STOP=1 "$@"
+}
+
+in_each_database() {
+    names=$(sql -c "SELECT datname FROM pg_database WHERE datallowconn AND datconnlimit <> -2 AND datname !~ '\\n'")
+    printf '%s\n' "$names" | while IFS= read -r name; do
+        printf '%s\n' "$1" | PGDATABASE=$name sql
+    done
 }
 
 keep_line() {
@@ -50,14 +66,31 @@ read_globals() {
     fail "the dump contains no database: restore another backup"
 }
 
+# An extension's background workers connect to a database again at once, and its jobs would change half-loaded data. So
+# other sessions can only read until the load ends. TimescaleDB has its own switch. Amounts of money read as in the dump.
+pause_workers() {
+    force=$(sql -c "SELECT ' WITH (FORCE)' WHERE current_setting('server_version_num')::int >= 130000")
+    trap '(resume_workers) 2>/dev/null || :' EXIT
+    sql -c 'ALTER ROLE ALL SET default_transaction_read_only = on; ALTER ROLE ALL SET timescaledb.restoring = on'
+    monetary=$(printf %s "$head" | sed -n '1s/^-- lc_monetary = //p')
+    [ -z "$monetary" ] || echo "ALTER ROLE ALL SET lc_monetary = :'monetary'" | sql -v monetary="$monetary" || :
+}
+
+# A worker that has connected meanwhile keeps those settings until it starts again.
+resume_workers() {
+    sql -d template1 -c 'ALTER ROLE ALL RESET default_transaction_read_only; ALTER ROLE ALL RESET timescaledb.restoring;
+        ALTER ROLE ALL RESET lc_monetary' -c "SELECT pg_terminate_backend(pid) FROM pg_stat_activity
+        WHERE datid IS NOT NULL AND backend_type !~ '^(client backend|walsender|autovacuum)'" >/dev/null
+}
+
 # Removes what the image and its scripts have created, because the dump creates it again.
 empty_server() {
     printf '%s\n' "
         UPDATE pg_database SET datistemplate = false WHERE datname <> 'template0';
-        SELECT format('DROP DATABASE %I', datname) FROM pg_database WHERE datname !~ '^template[01]$' \\gexec
+        SELECT format('DROP DATABASE %I$force', datname) FROM pg_database WHERE datname !~ '^template[01]$' \\gexec
         CREATE DATABASE postgres TEMPLATE template0;
         \\connect postgres
-        DROP DATABASE template1;
+        DROP DATABASE template1$force;
         CREATE DATABASE template1 TEMPLATE template0 IS_TEMPLATE true;
         REVOKE TEMPORARY ON DATABASE template1 FROM PUBLIC;
         SELECT format('DROP TABLESPACE %I', spcname) FROM pg_tablespace WHERE spcname !~ '^pg_' \\gexec
@@ -81,7 +114,7 @@ read_settings() {
 empty_database() {
     case $line in *'; Type: DATABASE; '*)
         line=${line#-- Name: }
-        dropdb --no-password --if-exists -- "${line%%; Type: *}"
+        dropdb --no-password --if-exists ${force:+--force} -- "${line%%; Type: *}"
         return
         ;;
     esac
@@ -92,7 +125,7 @@ empty_database() {
     echo "this output of pg_dump does not name its database: loading it into $database (POSTGRES_DB)" >&2
     # A dump of no schema has the owner, the grants and the settings of the database.
     definition=$(PGDATABASE=$database pg_dump --no-password --create --clean -n pg_catalog -N pg_catalog)
-    printf '%s\n' "$definition" | sql >/dev/null
+    printf '%s\n' "$definition" | sed "/^DROP DATABASE /s/;\$/$force;/" | sql >/dev/null
     PGDATABASE=$database
 }
 
@@ -139,6 +172,7 @@ annotate() {
         }
         $bodies
         $edits
+        s/^(DROP DATABASE (IF EXISTS )?(postgres|template1));\$/\\1$force;/
         /^--/! { /^$closed'[^']*\$/!b
             :string
             n; /^[^']*'$closed\$/!b string
@@ -161,6 +195,8 @@ password_command() {
     printf %s "psql -U $1 -d postgres -c '\\password'"
 }
 
+first_hash="SELECT coalesce(rolpassword, '') AS initial FROM pg_authid WHERE rolname = current_user \\gset"
+
 # One session does it all, because the role may not be able to log in again. The image trusts local clients, so a login
 # would not test the password: `fits` computes its hash (RFC 5802). `initial` is the hash that the image made of it.
 settle_passwords() {
@@ -168,11 +204,11 @@ settle_passwords() {
     {
         printf '%s\n' "SET search_path = ''; SET log_statement = none; SET log_min_error_statement = panic;
             SET log_min_duration_statement = -1; SET pg_stat_statements.track = none; BEGIN;
-            SELECT coalesce(rolpassword, '') AS initial FROM pg_authid WHERE rolname = current_user \\gset
+            \\set password \`printf %s \"\$PGPASSWORD\"\`
+            $first_hash
             CREATE TEMPORARY TABLE present AS SELECT * FROM json_to_recordset(convert_from(decode('${present:-5b5d}', 'hex'),
                 'UTF8')::json) AS roles (role name, hash text, expiry timestamptz);" "$attributes"
         cat <<'SQL'
-\set password `printf %s "$PGPASSWORD"`
 CREATE FUNCTION pg_temp.pad(secret bytea, mask text) RETURNS bytea LANGUAGE sql AS
     $$ SELECT substr(varbit_send(('x' || encode(secret, 'hex'))::bit(512) # ('x' || repeat(mask, 64))::bit(512)), 5) $$;
 CREATE FUNCTION pg_temp.fits(hash text, password text) RETURNS boolean LANGUAGE plpgsql AS $$
@@ -221,25 +257,31 @@ load() {
     head='' attributes=''
     { read -r _ && read -r title; } || title=
     case $title in
-    '-- PostgreSQL database cluster dump') read_globals; empty_server ;;
-    '-- PostgreSQL database dump') read_settings; empty_database ;;
+    '-- PostgreSQL database cluster dump') read_globals; pause_workers; empty_server ;;
+    '-- PostgreSQL database dump') read_settings; pause_workers; empty_database ;;
     *) fail "this is not plain output of pg_dumpall or pg_dump: pass a command that reads it with --load-with" ;;
     esac
     run_dump | {
         follow 1
         judge_failures
+        resume_workers
         verdicts=$(settle_passwords)
         printf '%s\n' "$verdicts" | report_passwords
     }
 }
 
-dump() {
-    # Only with --clean does the dump have the settings and grants of the database `postgres`.
+# Only with --clean does the dump have the settings and grants of the database `postgres`.
+dump_all() {
+    sql -d template1 -c "SELECT E'--\\n-- PostgreSQL database cluster dump\\n-- lc_monetary = ' || current_setting('lc_monetary')"
     pg_dumpall --no-password --clean --if-exists
+}
+
+dump() {
+    dump_all
     stamp POSTGRES_PASSWORD "$PGUSER:$password"
 }
 
-await_server "$1"
+case $1 in replay-*) ;; *) await_server "$1" ;; esac
 case $1 in
 load) load ;;
 dump) dump ;;

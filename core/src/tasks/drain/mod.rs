@@ -20,8 +20,8 @@ use std::time::Duration;
 use crate::command::Command;
 use crate::decision::{self, Decision, Effect};
 use crate::model::{
-    Draining, Node, NodeId, NodeState, Service, ServiceSpec, Task, TaskId, TaskState, Timestamp,
-    Version,
+    Draining, Node, NodeId, NodeState, OperationKind, Service, ServiceSpec, Task, TaskId,
+    TaskState, Timestamp, Version,
 };
 use crate::state::State;
 use crate::{endpoints, liveness, notices};
@@ -141,12 +141,21 @@ fn drained(
         NO_CONNECTIONS
     } else if now.since(draining.since) >= drain_timeout(service) {
         "its connections did not close within the drain timeout"
+    } else if goes_back(state, task) {
+        "a restore discards what its connections write"
     } else if notices::is_last_call(state, task, now) {
         notices::LAST_CALL
     } else {
         return None;
     };
     Some((Effect::Stopped, cause.to_owned()))
+}
+
+/// The pools of a database's clients never close their connections, so the drain would be most of this outage.
+fn goes_back(state: &State, task: &Task) -> bool {
+    let (service, hold) = (state.service(&task.service), state.hold_of(task));
+    service.is_some_and(|service| service.spec.has_continuous_backup())
+        && hold.is_some_and(|hold| hold.kind == OperationKind::Restore)
 }
 
 /// The state of a node's balancer with respect to a draining task.

@@ -17,6 +17,7 @@ use swarmlet_core::wal::{
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 
+use super::beyond_wal::Memory;
 use super::claims::Claimed;
 use super::objects::Archives;
 use super::scripts::{Container, QUERY_STALL};
@@ -27,13 +28,14 @@ use crate::volumes::{Result, Volumes, blocking, failed, planned};
 pub(super) const TICK: Duration = Duration::from_millis(250);
 
 /// The limit for one request. A segment of 16 MiB needs it at 1 Mbit/s.
-const STEP_WITHIN: Duration = Duration::from_secs(150);
+pub(super) const STEP_WITHIN: Duration = Duration::from_secs(150);
 
 /// The continuous backup of one volume, on the leader.
 pub(super) struct Archiver {
     pub(super) volumes: Volumes,
     pub(super) archives: Archives,
     status: Mutex<WalStatus>,
+    pub(super) memory: Mutex<Memory>,
     /// Asks for a check now.
     pub(super) hurry: Notify,
     claimed: Claimed,
@@ -66,6 +68,7 @@ pub(super) async fn run(volumes: Volumes, name: String, prefix: Location) {
             volume: name,
         },
         volumes,
+        memory: Mutex::default(),
         hurry: Notify::new(),
         claimed: Claimed::default(),
     };
@@ -145,9 +148,9 @@ impl Archiver {
             let data = backup_record(&state, name)
                 .map(Volume::data)
                 .unwrap_or_default();
-            self.status()
-                .cursor
-                .get_or_insert_with(|| probe.begin(data, raft.now()));
+            if self.cursor().is_none() {
+                self.begin(&probe, probe.begin(data, raft.now())).await?;
+            }
             let (archive, cursor) = self
                 .cursor()
                 .ok_or_else(|| failed("the archive has an invalid name"))?;
@@ -156,7 +159,7 @@ impl Archiver {
             }
             self.claimed.begun(&state, &self.archives, archive).await?;
             let transfers = match probe.transfers(archive, &cursor) {
-                Ok(_) if archive.data != data => Err(Discontinuity::OtherDatabase),
+                _ if archive.data != data => Err(Discontinuity::OtherDatabase),
                 planned => planned,
             };
             let ended = match transfers {
@@ -166,6 +169,10 @@ impl Archiver {
                 }
                 Err(discontinuity) => Some(discontinuity),
             };
+            self.memory().is_inheriting = false;
+            if ended.is_none() {
+                self.store_settings(container, &probe, archive).await;
+            }
             if let Some(discontinuity) = ended {
                 self.close(discontinuity.gap(), stored).await?;
             } else if self

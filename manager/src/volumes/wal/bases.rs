@@ -47,7 +47,8 @@ impl Archiver {
                 }
                 (listed, attempts, last_set) = (None, 0, set);
             }
-            let Some((archive, cursor)) = self.cursor().filter(|_| !has_failed) else {
+            let is_settled = |_: &_| !has_failed && !self.memory().is_inheriting;
+            let Some((archive, cursor)) = self.cursor().filter(is_settled) else {
                 continue;
             };
             // A failover may cut a base off.

@@ -1,11 +1,15 @@
 //! Continuous backups of PostgreSQL. `core/src/data/wal/mod.rs` has the design.
 //!
-//! The leader archives (`archiver.rs`, `bases.rs`). Any manager restores (`restore.rs`, `replay.rs`, `segments.rs`).
+//! The leader archives (`archiver.rs`, `bases.rs`, `beyond_wal.rs`). Any manager restores: `restore.rs` chooses a state,
+//! `replay.rs` and `segments.rs` replay it, and `physical.rs` or `dump.rs` use the result.
 
 mod archiver;
 mod bases;
+mod beyond_wal;
 mod claims;
+mod dump;
 mod objects;
+mod physical;
 mod replay;
 mod restore;
 mod scripts;
@@ -26,6 +30,7 @@ use swarmlet_proto::beat;
 use tokio::time::sleep;
 use tokio_util::task::AbortOnDropHandle;
 
+pub(super) use physical::{Physical, Replaying};
 pub(crate) use restore::Latest;
 
 use super::{Result, Volumes};

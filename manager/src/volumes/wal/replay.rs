@@ -1,85 +1,78 @@
-//! Makes a dump from a base and its WAL, in a container that exists only for this.
-//!
-//! A restore sees an ordinary backup. The replay begins when the restore first reads from it, which is after all questions.
+//! Replays a base and its WAL in a container that exists only for this. `model/dumps/postgres-replay.sh` has the steps.
 
 use std::collections::BTreeMap;
-use std::io::{self, Read, Write};
-use std::time::{Duration, UNIX_EPOCH};
+use std::io::{Read, Write};
 
-use bytes::Bytes;
 use futures_util::{StreamExt, stream};
-use swarmlet_archive::sealed::{self, Header, Key};
+use swarmlet_archive::sealed::Key;
 use swarmlet_core::command::Command;
-use swarmlet_core::model::{
-    Dump, Operation, OperationAction as Action, OperationId, OperationPhase as Phase,
-};
+use swarmlet_core::model::{Dump, Operation, ServiceSpec};
 use swarmlet_core::operations::loader;
-use swarmlet_core::wal::{self, Object, Recovery, Stop};
+use swarmlet_core::wal::{Catalog, Object, Recovery, Stop};
 use swarmlet_proto::v1;
 use swarmlet_proto::v1::volume_request::Kind;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::mpsc;
 use tokio::time::sleep;
 
 use super::archiver::TICK;
-use super::bases::{ARCHITECTURE, DESCRIPTION, IMAGE};
+use super::bases::DESCRIPTION;
 use super::objects::{Archives, Reader, ReplayError};
-use super::scripts::{Container, assignments, script, unlogged_tables, values};
+use super::scripts::{Container, assignments, values};
 use super::segments::{self, JoinError};
-use crate::random;
-use crate::volumes::backup::{DATA, DUMP, LOAD, REPLAYED};
-use crate::volumes::node::{NOTHING, NodeLink, any_copy, blame, staged};
-use crate::volumes::opened::Opened;
-use crate::volumes::{
-    Result, VolumeBackup, VolumeDone, VolumeError, Volumes, failed, planned, size,
-};
+use crate::volumes::node::{NOTHING, NodeLink, any_copy, staged};
+use crate::volumes::{VolumeBackup, VolumeError, Volumes, failed, size};
 
 /// A bucket answers each request after some milliseconds, and a day has 10,000 pieces.
 const DOWNLOADS_AT_ONCE: usize = 6;
 
-type Replayed<T> = std::result::Result<T, ReplayError>;
+pub(super) type Replayed<T> = Result<T, ReplayError>;
 
 /// One replay that has not begun.
 #[derive(Clone)]
 pub(super) struct Replay {
     pub(super) archives: Archives,
     pub(super) recovery: Recovery,
-    pub(super) key: Key,
+    key: Key,
+    /// The replay ends on a timeline above this one.
+    last_timeline: u32,
 }
 
-/// The dump, for a thread that may block. An empty part is its end.
-struct LazyDump {
-    begin: Option<oneshot::Sender<()>>,
-    parts: mpsc::Receiver<io::Result<Bytes>>,
-    unread: Bytes,
-    has_ended: bool,
+/// The labels of a base.
+#[derive(Clone)]
+pub(super) struct Labels(pub(super) BTreeMap<String, String>);
+
+/// The container of a replay.
+pub(super) struct Replayer<'a> {
+    pub(super) container: Container,
+    /// The assignments that precede each action.
+    pub(super) variables: String,
+    operation: &'a Operation,
 }
 
-impl Read for LazyDump {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        // Without a replay, the next part is missing too.
-        self.begin.take().map(|begin| begin.send(()));
-        if self.unread.is_empty() && !self.has_ended {
-            self.unread = self
-                .parts
-                .blocking_recv()
-                .unwrap_or_else(|| Err(io::Error::other("the replay was interrupted")))?;
-            self.has_ended = self.unread.is_empty();
-        }
-        let length = self.unread.len().min(buffer.len());
-        buffer[..length].copy_from_slice(&self.unread.split_to(length));
-        Ok(length)
+impl Labels {
+    pub(super) fn get(&self, name: &str) -> &str {
+        self.0.get(name).map_or("", String::as_str)
     }
 }
 
 impl Replay {
-    async fn open_base(&self) -> Replayed<Reader> {
-        let (this, object) = (self.clone(), Object::Files(self.recovery.base.begun));
-        let download = self.archives.get(self.recovery.archive, object).await?;
-        apart(move || {
-            this.archives
-                .open(this.recovery.archive, object, download, &this.key)
-        })
-        .await
+    pub(super) fn new(archives: Archives, catalog: &Catalog, recovery: Recovery, key: Key) -> Self {
+        Self {
+            archives,
+            recovery,
+            key,
+            last_timeline: catalog.last_timeline(),
+        }
+    }
+
+    pub(super) async fn open_base(&self) -> Replayed<Reader> {
+        self.open(Object::Files(self.recovery.base.begun)).await
+    }
+
+    async fn open(&self, object: Object) -> Replayed<Reader> {
+        let (this, home) = (self.clone(), self.recovery.home(&object));
+        let download = self.archives.get(home, object).await?;
+        apart(move || this.archives.open(home, object, download, &this.key)).await
     }
 
     /// The output of `describe` at the time of the base; empty if the base cannot be read.
@@ -89,22 +82,46 @@ impl Replay {
             .unwrap_or_default()
     }
 
-    fn dump_header(&self, base: &Header) -> Header {
-        let mut labels = base.labels.clone();
-        for (name, value) in [
-            (DUMP, Dump::POSTGRES),
-            (LOAD, Dump::POSTGRES),
-            (REPLAYED, "true"),
-        ] {
-            labels.insert(name.to_owned(), value.to_owned());
+    /// Replays up to the target, and returns the output of `replay-check`. The server then runs.
+    pub(super) async fn run(&self, replayer: &mut Replayer<'_>) -> Replayed<String> {
+        let (operation, recovery) = (replayer.operation, &self.recovery);
+        let settings = recovery.settings.map(Object::Settings);
+        let settings = settings.map(|object| (object, "replay-settings"));
+        let base = (Object::Files(recovery.base.begun), "replay-base");
+        for (object, action) in [base].into_iter().chain(settings) {
+            self.send_object(&mut replayer.container.node, operation, object)
+                .await?;
+            replayer.load(action).await?;
         }
-        labels.insert(DATA.to_owned(), self.recovery.archive.data.0.to_string());
-        Header {
-            kind: sealed::Kind::Dump,
-            time: UNIX_EPOCH + Duration::from_millis(self.recovery.time.0),
-            labels,
-            ..base.clone()
-        }
+        let stop = self
+            .send_wal(&mut replayer.container.node, operation)
+            .await?;
+        replayer.variables += &stop.variables();
+        replayer.load("replay-wal").await?;
+        replayer.output("replay-check").await
+    }
+
+    fn variables(&self, description: &str) -> String {
+        let Recovery {
+            archive,
+            base,
+            history,
+            ..
+        } = self.recovery;
+        let first = |key| values(description, key).next().unwrap_or_default();
+        let timeline = history.map_or("current".to_owned(), |fork| fork.timeline.to_string());
+        assignments(&[
+            ("superuser", first("user")),
+            (
+                "settings",
+                &Vec::from_iter(values(description, "setting")).join("\n"),
+            ),
+            ("stamp", first("stamp")),
+            ("timeline", &timeline),
+            ("last_timeline", &self.last_timeline.to_string()),
+            ("segment_mib", &(archive.segment_bytes >> 20).to_string()),
+            ("origin", &format!("{} {}", archive.started.0, base.begun.0)),
+        ])
     }
 
     /// Sends a body to the spool of a node. `write` returns `None` if the node takes no more.
@@ -125,20 +142,18 @@ impl Replay {
         sent.ok_or_else(|| failed("the node has not taken all data").into())
     }
 
-    async fn send_base(&self, node: &mut NodeLink, operation: &Operation) -> Replayed<()> {
-        let (this, mut base) = (self.clone(), self.open_base().await?);
+    async fn send_object(
+        &self,
+        node: &mut NodeLink,
+        operation: &Operation,
+        object: Object,
+    ) -> Replayed<()> {
+        let (this, mut content) = (self.clone(), self.open(object).await?);
         let write = move |body: &mut dyn Write| {
-            let (object, mut buffer) =
-                (Object::Files(this.recovery.base.begun), vec![0; 256 << 10]);
+            let (home, mut buffer) = (this.recovery.home(&object), vec![0; 256 << 10]);
             loop {
-                match base.read(&mut buffer) {
-                    Err(error) => {
-                        return Err(this.archives.blame(
-                            this.recovery.archive,
-                            object,
-                            error.into(),
-                        ));
-                    }
+                match content.read(&mut buffer) {
+                    Err(error) => return Err(this.archives.blame(home, object, error.into())),
                     Ok(0) => return Ok(Some(())),
                     Ok(length) if body.write_all(&buffer[..length]).is_err() => return Ok(None),
                     Ok(_) => {}
@@ -149,17 +164,20 @@ impl Replay {
     }
 
     async fn send_wal(&self, node: &mut NodeLink, operation: &Operation) -> Replayed<Stop> {
-        let (this, archive) = (self.clone(), self.recovery.archive);
+        let (this, whole) = (self.clone(), self.recovery.whole());
+        let objects = segments::objects(&whole);
         let (downloads, mut next) = mpsc::channel(1);
         let write = move |mut body: &mut dyn Write| {
+            let home = |object| this.recovery.home(&object);
             let open = |object| {
                 let download = next
                     .blocking_recv()
                     .unwrap_or_else(|| Err(failed("the replay was interrupted").into()));
-                this.archives.open(archive, object, download?, &this.key)
+                this.archives
+                    .open(home(object), object, download?, &this.key)
             };
             let archives = &this.archives;
-            match segments::join(&this.recovery, open, &mut body) {
+            match segments::join(&whole, open, &mut body) {
                 Ok(stop) => Ok(Some(stop)),
                 Err(JoinError::Write(error)) => {
                     tracing::debug!(%error, "a node takes no more WAL");
@@ -167,13 +185,13 @@ impl Replay {
                 }
                 Err(JoinError::Open(error)) => Err(error),
                 Err(JoinError::Read(object, error)) => {
-                    Err(archives.blame(archive, object, error.into()))
+                    Err(archives.blame(home(object), object, error.into()))
                 }
                 Err(JoinError::Length(object)) => {
-                    Err(archives.unusable(archive, object, "has the wrong length"))
+                    Err(archives.unusable(home(object), object, "has the wrong length"))
                 }
                 Err(JoinError::Invalid(Some(object), invalid)) => Err(archives.unusable(
-                    archive,
+                    home(object),
                     object,
                     &format!("cannot be replayed: {invalid}"),
                 )),
@@ -181,9 +199,8 @@ impl Replay {
             }
         };
         let fetch = async {
-            let objects = stream::iter(segments::objects(&self.recovery));
-            let mut fetched = objects
-                .map(|object| self.archives.get(archive, object))
+            let mut fetched = stream::iter(objects)
+                .map(|object| self.archives.get(self.recovery.home(&object), object))
                 .buffered(DOWNLOADS_AT_ONCE);
             while let Some(download) = fetched.next().await
                 && downloads.send(download).await.is_ok()
@@ -197,7 +214,7 @@ impl Replay {
     }
 
     /// The space for the base and the WAL, each of which is on the node twice while it is unpacked.
-    fn needed_bytes(&self, description: &str) -> u64 {
+    pub(super) fn needed_bytes(&self, description: &str) -> u64 {
         let base: u64 = values(description, "size")
             .find_map(|size| size.parse().ok())
             .unwrap_or(0);
@@ -206,111 +223,76 @@ impl Replay {
 
     fn wal_bytes(&self) -> u64 {
         let end = self.recovery.pieces.last().map_or(0, |piece| piece.end);
-        end.saturating_sub(self.recovery.base.start)
+        end.saturating_sub(self.recovery.whole().base.start)
+    }
+}
+
+impl Replayer<'_> {
+    pub(super) fn script(&self, action: &str) -> String {
+        format!("{}\nset -- {action}\n{}", self.variables, Dump::REPLAY)
+    }
+
+    /// Runs an action that prints some lines.
+    pub(super) async fn output(&mut self, action: &str) -> Replayed<String> {
+        let script = self.script(action);
+        let output = self.container.output(script, VolumeBackup::STALL).await;
+        output.map_err(ReplayError::stopped)
+    }
+
+    /// Runs an action that reads `input`, and returns its warnings.
+    pub(super) async fn feed(&mut self, action: &str, input: Vec<u8>) -> Replayed<Vec<String>> {
+        let write = move |body: &mut dyn Write| Ok(body.write_all(&input).ok());
+        Replay::send(&mut self.container.node, self.operation, write).await?;
+        self.load(action).await
+    }
+
+    /// Runs an action that reads what the node has received last.
+    async fn load(&mut self, action: &str) -> Replayed<Vec<String>> {
+        let program = v1::VolumeProgram {
+            task_id: self.container.task_id.clone(),
+            command: self.script(action),
+            stall_ms: 0,
+        };
+        let request = any_copy("", Kind::LoadReceived(program));
+        let reply = self.container.node.ask(request).await;
+        Ok(reply.map_err(ReplayError::stopped)?.warnings)
     }
 }
 
 impl Volumes {
-    /// Lets `consume` use the dump of a replay.
-    pub(super) async fn with_replay<F>(
+    /// Makes room on the target of an operation, and starts its job.
+    pub(super) async fn start_replayer<'a>(
         &self,
-        replay: &Replay,
-        consume: impl FnOnce(Opened) -> F,
-    ) -> Replayed<VolumeDone>
-    where
-        F: Future<Output = Result<VolumeDone>>,
-    {
-        let base = replay.open_base().await?.header().clone();
-        let ((begin, is_wanted), (sender, parts)) = (oneshot::channel(), mpsc::channel(4));
-        let dump = LazyDump {
-            begin: Some(begin),
-            parts,
-            unread: Bytes::new(),
-            has_ended: false,
+        (replay, labels): (&Replay, &Labels),
+        operation: &'a Operation,
+        mut node: NodeLink,
+        (job, volume_labels): (ServiceSpec, BTreeMap<String, String>),
+    ) -> Replayed<Replayer<'a>> {
+        let stage = v1::VolumeRequest {
+            labels: volume_labels,
+            ..staged(operation, &operation.volumes[0], Kind::Stage(NOTHING))
         };
-        let opened = Opened {
-            header: Some(replay.dump_header(&base)),
-            content: Box::new(dump),
-        };
-        let mut outcome = Ok(None);
-        let produce = async {
-            if is_wanted.await.is_ok() {
-                outcome = Box::pin(self.replay(replay, &base.labels, &sender)).await;
-                let end = match &outcome {
-                    Ok(_) => Ok(Bytes::new()),
-                    Err(error) => Err(io::Error::other(error.to_string())),
-                };
-                // A restore that has ended has its own error.
-                let _ended = sender.send(end).await;
-            }
-            std::future::pending().await
-        };
-        let consumed = tokio::select! {
-            consumed = Box::pin(consume(opened)) => consumed,
-            never = produce => never,
-        };
-        let (unlogged, mut done) = (outcome?, consumed?);
-        done.warnings.extend(unlogged);
-        Ok(done)
-    }
-
-    /// Sends all parts of the dump but its end, and returns the warning about unlogged tables.
-    async fn replay(
-        &self,
-        replay: &Replay,
-        labels: &BTreeMap<String, String>,
-        parts: &mpsc::Sender<io::Result<Bytes>>,
-    ) -> Replayed<Option<String>> {
-        let label = |name: &str| labels.get(name).map_or("", String::as_str);
-        let (state, id) = (
-            self.current().await,
-            OperationId::from_random(random::bits().map_err(failed)?),
-        );
-        let plan = wal::plan_replay(&state, &replay.archives.volume, label(ARCHITECTURE), &id);
-        let operation = plan
-            .map_err(|refused| ReplayError::Stopped(refused.to_string()))?
-            .operation(id, Operation::MAX_STOP);
-        let mut node = self.connect(&planned(operation.target.as_ref())?).await?;
-        let driven = self.begin(operation).await?;
-        let (operation, mut failure) = (&driven.operation, None);
-        let work = async {
-            let disk = node
-                .ask(staged(
-                    operation,
-                    &operation.volumes[0],
-                    Kind::Stage(NOTHING),
-                ))
-                .await?;
-            node.check_room(&disk, replay.needed_bytes(label(DESCRIPTION)))
-                .map_err(ReplayError::stopped)?;
-            self.note(format!(
-                "replaying the base from {} and {} of WAL on {}, in a separate container without a network",
-                replay.recovery.base.time,
-                size(replay.wal_bytes()),
-                node.hostname
-            ));
-            let spec = Box::new(wal::replay_job(&state, operation, label(IMAGE)));
-            self.commit(Command::CreateService {
-                id: loader::job_id(&operation.id),
-                spec,
-            })
-            .await?;
-            let container = Container {
-                task_id: self.started(operation, label(IMAGE)).await?,
-                node,
-            };
-            let unlogged = self
-                .replay_in(container, replay, operation, label(DESCRIPTION), parts)
-                .await?;
-            driven.take(Action::Succeed, Phase::Succeeded).await?;
-            Ok(unlogged)
-        };
-        let explained = async {
-            work.await
-                .map_err(|error: ReplayError| failed(failure.insert(error).to_string()))
-        };
-        let result = driven.run(explained).await;
-        result.map_err(|error| failure.unwrap_or(ReplayError::Other(error)))
+        let disk = node.ask(stage).await?;
+        node.check_room(&disk, replay.needed_bytes(labels.get(DESCRIPTION)))
+            .map_err(ReplayError::stopped)?;
+        self.note(format!(
+            "replaying the base from {} and {} of WAL on {}, in a separate container without a network",
+            replay.recovery.base.begun,
+            size(replay.wal_bytes()),
+            node.hostname
+        ));
+        let image = job
+            .task
+            .container()
+            .map(|container| container.image.clone());
+        let (id, spec) = (loader::job_id(&operation.id), Box::new(job));
+        self.commit(Command::CreateService { id, spec }).await?;
+        let task_id = self.started(operation, &image.unwrap_or_default()).await?;
+        Ok(Replayer {
+            container: Container { node, task_id },
+            variables: replay.variables(labels.get(DESCRIPTION)),
+            operation,
+        })
     }
 
     async fn started(&self, operation: &Operation, image: &str) -> Replayed<String> {
@@ -328,92 +310,11 @@ impl Volumes {
             }
         }
     }
-
-    async fn replay_in(
-        &self,
-        mut container: Container,
-        replay: &Replay,
-        operation: &Operation,
-        description: &str,
-        parts: &mpsc::Sender<io::Result<Bytes>>,
-    ) -> Replayed<Option<String>> {
-        let load = |container: &Container, action: &str, variables: &str| {
-            let command = format!("{variables}\nset -- {action}\n{}", Dump::REPLAY);
-            any_copy(
-                "",
-                Kind::LoadReceived(v1::VolumeProgram {
-                    task_id: container.task_id.clone(),
-                    command,
-                    stall_ms: 0,
-                }),
-            )
-        };
-        replay.send_base(&mut container.node, operation).await?;
-        let unpack = load(&container, "unpack", "");
-        container
-            .node
-            .ask(unpack)
-            .await
-            .map_err(ReplayError::stopped)?;
-        let stop = replay.send_wal(&mut container.node, operation).await?;
-        let timeline = replay
-            .recovery
-            .history
-            .map_or("current".to_owned(), |fork| fork.timeline.to_string());
-        let first = |key| values(description, key).next().unwrap_or_default();
-        let variables = assignments(&[
-            ("POSTGRES_USER", first("user")),
-            (
-                "settings",
-                &Vec::from_iter(values(description, "setting")).join("\n"),
-            ),
-            ("stamp", first("stamp")),
-            ("timeline", &timeline),
-        ]) + &stop.variables();
-        let start = load(&container, "replay", &variables);
-        container
-            .node
-            .ask(start)
-            .await
-            .map_err(ReplayError::stopped)?;
-        let checked = container
-            .output(script("replayed", &variables), VolumeBackup::STALL)
-            .await;
-        let unlogged = unlogged_tables(&[&checked.map_err(ReplayError::stopped)?]);
-        self.note(format!(
-            "making a dump of the state at {}",
-            replay.recovery.time
-        ));
-        container
-            .start(script("replay-dump", &variables), VolumeBackup::STALL)
-            .await?;
-        let parts = parts.clone();
-        let dumped = container.node.link.input.read_with(move |body| {
-            loop {
-                let mut part = Vec::with_capacity(256 << 10);
-                if body.take(256 << 10).read_to_end(&mut part)? == 0 {
-                    return Ok(true);
-                }
-                if parts.blocking_send(Ok(part.into())).is_err() {
-                    return Ok(false);
-                }
-            }
-        });
-        match dumped.await {
-            Ok(true) => Ok(unlogged),
-            // The restore has stopped reading, and is about to say why.
-            Ok(false) => std::future::pending().await,
-            Err(error) => Err(ReplayError::stopped(blame(
-                &container.node.hostname,
-                &error,
-            ))),
-        }
-    }
 }
 
 impl ReplayError {
     #[expect(clippy::needless_pass_by_value, reason = "for `map_err`")]
-    fn stopped(error: VolumeError) -> Self {
+    pub(super) fn stopped(error: VolumeError) -> Self {
         Self::Stopped(format!("the replay has failed: {error}"))
     }
 }

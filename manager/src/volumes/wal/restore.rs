@@ -16,12 +16,13 @@ use swarmlet_core::wal::{self, Catalog, Object, Recovery, Target};
 use swarmlet_proto::v1;
 use tokio::time::timeout;
 
+use super::dump::Way;
 use super::objects::{Archives, ReplayError};
 use super::replay::Replay;
-use super::scripts::{Container, QUERY_STALL, unlogged_tables};
+use super::scripts::{Container, QUERY_STALL, lost_slots, unlogged_tables};
 use crate::volumes::driver::new_operation;
 use crate::volumes::opened::Opened;
-use crate::volumes::{Result, VolumeDone, VolumeError, Volumes, blocking, failed, planned};
+use crate::volumes::{Result, VolumeDone, VolumeError, Volumes, blocking, failed};
 
 /// Each attempt may download a base, while the database is down.
 const MAX_ATTEMPTS: usize = 6;
@@ -41,7 +42,7 @@ impl Volumes {
         asked: &v1::RestoreVolumeRequest,
         target: Target,
         (prefix, key): (&Location, &Key),
-        consume: impl FnOnce(Opened) -> F,
+        consume: impl Fn(Opened) -> F,
     ) -> Result<VolumeDone>
     where
         F: Future<Output = Result<VolumeDone>>,
@@ -71,21 +72,22 @@ impl Volumes {
             let is_replaced = !asked.is_export
                 && !asked.is_rehearsal
                 && wal::has_data(&self.raft.state(), &asked.name);
-            let replay = Replay {
-                archives,
-                recovery,
-                key: key.clone(),
+            let replay = Replay::new(archives, &catalog, recovery, key.clone());
+            let wanted = if asked.from.is_some() {
+                Way::Dump
+            } else {
+                Way::Physical
             };
-            match self.with_replay(&replay, consume).await {
-                Ok(mut done) => {
+            match self.with_replay(&replay, wanted, consume).await {
+                Ok((mut done, way)) => {
                     if is_replaced {
-                        self.advise_undo(&asked.name, began, &mut done).await;
+                        self.advise_undo(&asked.name, began, way, &mut done).await;
                     }
                     Ok(done)
                 }
                 Err(ReplayError::Unusable(object, reason)) => {
                     let mut rest = catalog;
-                    rest.discard(replay.recovery.archive, &object);
+                    rest.discard(replay.recovery.home(&object), &object);
                     let advice = match rest.recovery(target) {
                         Ok(_) => "delete that object, and repeat the command".to_owned(),
                         Err(unreachable) => unreachable.to_string(),
@@ -142,11 +144,7 @@ impl Volumes {
             let Some(recovery) = next.take().filter(|recovery| is_newer(recovery.time)) else {
                 break;
             };
-            let replay = Replay {
-                archives: archives.clone(),
-                recovery,
-                key: key.clone(),
-            };
+            let replay = Replay::new(archives.clone(), &catalog, recovery, key.clone());
             let Recovery {
                 archive,
                 base,
@@ -154,8 +152,8 @@ impl Volumes {
                 target,
                 ..
             } = &replay.recovery;
-            let reason = match self.with_replay(&replay, &consume).await {
-                Ok(mut done) => {
+            let reason = match self.with_replay(&replay, Way::Physical, &consume).await {
+                Ok((mut done, _)) => {
                     reasons.retain(|_| {
                         *target != Target::Latest || !catalog.is_latest(&replay.recovery)
                     });
@@ -177,7 +175,7 @@ impl Volumes {
                     return Err(self.with_unlogged(&replay, error).await);
                 }
                 Err(ReplayError::Unusable(object, reason)) => {
-                    catalog.discard(*archive, &object);
+                    catalog.discard(replay.recovery.home(&object), &object);
                     next = catalog.newest();
                     reason
                 }
@@ -235,17 +233,18 @@ impl Volumes {
 
     /// Replays the newest base with its WAL, and reads the dump. Without a base, there is nothing to test yet.
     pub(crate) async fn verify_wal(&self, name: &str, prefix: &Location) -> Result<()> {
-        let found = self.find_archives(prefix, name).await?;
-        let Some((recovery, archives)) =
-            found.and_then(|(archives, catalog)| Some((catalog.newest()?, archives)))
-        else {
+        let Some((archives, catalog)) = self.find_archives(prefix, name).await? else {
             return Ok(());
         };
-        let replay = Replay {
-            archives,
-            recovery,
-            key: (self.key)(&self.raft.state())?,
+        let Some(recovery) = catalog.newest() else {
+            return Ok(());
         };
+        let replay = Replay::new(
+            archives,
+            &catalog,
+            recovery,
+            (self.key)(&self.raft.state())?,
+        );
         let read = |mut opened: Opened| {
             blocking(move || {
                 io::copy(&mut opened.content, &mut io::sink())
@@ -253,7 +252,7 @@ impl Volumes {
                     .map_err(failed)
             })
         };
-        self.with_replay(&replay, read).await?;
+        self.with_replay(&replay, Way::Dump, read).await?;
         tracing::info!(volume = name, time = %replay.recovery.time, "the WAL was replayed for a test");
         Ok(())
     }
@@ -328,30 +327,73 @@ impl Volumes {
         );
     }
 
-    /// Adds to a question the unlogged tables that the database had at the base, or has now.
+    /// Adds to a question the unlogged tables and the slots that the database had at the base, or has now.
     async fn with_unlogged(&self, replay: &Replay, error: VolumeError) -> VolumeError {
         let VolumeError::Unconfirmed(question) = error else {
             return error;
         };
-        let present = async {
-            let state = self.raft.state();
-            let (task, volume) = wal::source(&state, &replay.archives.volume).ok()??;
-            let node = self
-                .connect(&planned(task.node.as_ref()).ok()?)
-                .await
-                .ok()?;
-            Container::of(node, task, &volume)
-                .describe(QUERY_STALL)
-                .await
-                .ok()
-        };
+        let present = self.present_description(&replay.archives.volume);
         let (earlier, present) = tokio::join!(replay.description(), present);
-        let tables = unlogged_tables(&[&earlier, &present.unwrap_or_default()]);
-        VolumeError::Unconfirmed(Vec::from_iter([question].into_iter().chain(tables)).join(" "))
+        let outputs = [&*earlier, &present.unwrap_or_default()];
+        let sentences = [
+            Some(question),
+            unlogged_tables(&outputs),
+            lost_slots(&outputs),
+        ];
+        VolumeError::Unconfirmed(Vec::from_iter(sentences.into_iter().flatten()).join(" "))
+    }
+
+    /// The output of `describe`, if the database answers. A damaged one must not delay its restore.
+    pub(super) async fn present_description(&self, name: &str) -> Option<String> {
+        let state = self.raft.state();
+        let (task, volume) = wal::source(&state, name).ok()??;
+        let node = self.connect(task.node.as_ref()?).await.ok()?;
+        let mut container = Container::of(node, task, &volume);
+        timeout(wal::CATCH_UP_WITHIN, container.describe(QUERY_STALL))
+            .await
+            .ok()?
+            .ok()
+    }
+
+    /// Whether `--from` means the latest state of a continuous backup: it can be replayed, and no dump is newer.
+    pub(in crate::volumes) async fn has_latest(
+        &self,
+        asked: &v1::RestoreVolumeRequest,
+        (prefix, key): (&Location, &Key),
+    ) -> Result<bool> {
+        let (Some(from), state) = (&asked.from, self.current().await) else {
+            return Ok(false);
+        };
+        let Some((archives, mut catalog)) = self
+            .find_archives(prefix, &backup_name(&state, from))
+            .await?
+        else {
+            return Ok(false);
+        };
+        let is_own = state
+            .cluster()
+            .is_some_and(|own| own.id.as_str() == archives.cluster);
+        if is_own && backup_name(&state, &asked.name) == archives.volume {
+            return Ok(false);
+        }
+        archives
+            .correct_times(&mut catalog, key, Some(Target::Latest))
+            .await?;
+        let Ok(latest) = catalog.recovery(Target::Latest) else {
+            self.note(format!(
+                "the WAL of volume {from} has a gap or no base yet: taking its last dump"
+            ));
+            return Ok(false);
+        };
+        let history = self.history(&archives.store, prefix, from).await.ok();
+        let is_newer =
+            |history: backup_sets::History| history.all().any(|dump| dump.set > latest.time);
+        Ok((is_own && wal::archived(&state).contains(&archives.volume))
+            || !history.is_some_and(is_newer))
     }
 
     /// Says how to return to the last moment of the data that a restore has replaced.
-    async fn advise_undo(&self, name: &str, began: Timestamp, done: &mut VolumeDone) {
+    async fn advise_undo(&self, name: &str, began: Timestamp, way: Way, done: &mut VolumeDone) {
         let state = self.raft.state();
         let own = backup_name(&state, name);
         let Some(schedule) = state
@@ -391,8 +433,10 @@ impl Volumes {
                  data; `swarmlet volume inspect {name}` lists the times that --at can return to"
             )),
         }
-        done.summary += &format!(
-            " Until `swarmlet volume inspect {name}` lists a new range, --at cannot undo a further mistake."
-        );
+        if way == Way::Dump {
+            done.summary += &format!(
+                " Until `swarmlet volume inspect {name}` lists a new range, --at cannot undo a further mistake."
+            );
+        }
     }
 }

@@ -49,6 +49,12 @@ impl Container {
 
     /// The output of a short script.
     pub(super) async fn output(&mut self, command: String, stall: Duration) -> Result<String> {
+        let output = self.bytes(command, stall).await?;
+        Ok(String::from_utf8_lossy(&output).into_owned())
+    }
+
+    /// The same, if it is no text.
+    pub(super) async fn bytes(&mut self, command: String, stall: Duration) -> Result<Vec<u8>> {
         self.start(command, stall).await?;
         let output = self.node.link.input.read_with(|body| {
             let mut output = Vec::new();
@@ -60,7 +66,7 @@ impl Container {
             .await
             .map_err(|error| blame(&self.node.hostname, &error))?;
         self.node.reply().await?;
-        Ok(String::from_utf8_lossy(&output).into_owned())
+        Ok(output)
     }
 
     pub(super) async fn probe(
@@ -98,7 +104,19 @@ pub(super) fn values<'a>(output: &'a str, key: &'a str) -> impl Iterator<Item = 
 
 /// A sentence about the unlogged tables in some outputs, if they have any.
 pub(super) fn unlogged_tables(outputs: &[&str]) -> Option<String> {
-    let names = outputs.iter().flat_map(|output| values(output, "unlogged"));
+    listed(outputs, "unlogged")
+        .map(|names| format!("These unlogged tables come back empty: {names}."))
+}
+
+/// The same for replication slots, which are neither in a base nor in the WAL.
+pub(super) fn lost_slots(outputs: &[&str]) -> Option<String> {
+    listed(outputs, "slot").map(|names| {
+        format!("These replication slots are not restored, so their readers need a new copy of the data: {names}.")
+    })
+}
+
+fn listed(outputs: &[&str], key: &str) -> Option<String> {
+    let names = outputs.iter().flat_map(|output| values(output, key));
     let names = std::collections::BTreeSet::from_iter(names);
     let more = if names.len() > MAX_TABLES {
         ", and more"
@@ -107,5 +125,5 @@ pub(super) fn unlogged_tables(outputs: &[&str]) -> Option<String> {
     };
     let shown = Vec::from_iter(names.into_iter().take(MAX_TABLES)).join(", ");
     let shown = swarmlet_core::model::printable(&shown);
-    (!shown.is_empty()).then(|| format!("These unlogged tables come back empty: {shown}{more}."))
+    (!shown.is_empty()).then(|| format!("{shown}{more}"))
 }
