@@ -3,6 +3,8 @@
 mod benchmark;
 mod faults;
 mod lost_cluster;
+mod physical;
+mod servers;
 mod times;
 mod whole_application;
 

@@ -1,0 +1,208 @@
+//! A table of servers. Each one goes back to a time, and must then equal the original, settings included.
+
+use anyhow::{Result, ensure};
+use swarmlet_integration_tests::Image;
+
+use super::{MARK, PSQL, now, wait_for_base};
+use crate::images::derive_image;
+use crate::recovery::shop::{IMAGE, ROOT, Shop};
+
+#[derive(Default)]
+pub(super) struct Server {
+    /// Values for `-c`.
+    pub(super) settings: &'static [&'static str],
+    /// Further variables, each after a comma.
+    pub(super) variables: &'static str,
+    /// Keys of its service, with its volumes.
+    pub(super) keys: &'static str,
+    /// Further objects.
+    pub(super) schema: &'static str,
+}
+
+pub(super) const USUAL_VOLUME: &str = "volumes: ['data:/var/lib/postgresql/data']";
+
+/// All of it is made after the base. The view is stale.
+const SCHEMA: &str = "
+    CREATE TABLE orders (id int PRIMARY KEY, name text UNIQUE, at timestamptz, price money, wait interval, tags text[]);
+    INSERT INTO orders SELECT id, chr(65 + id % 50) || id, to_timestamp(1770000000 + id * 86399), id * 1000.5, '-1 day +2 hours',
+        ARRAY[NULL, 'NULL'] FROM generate_series(1, 500) AS id;
+    CREATE MATERIALIZED VIEW total AS SELECT count(*) FROM orders;
+    DELETE FROM orders WHERE id = 7;
+    CREATE USER reader PASSWORD 'first' VALID UNTIL '2040-02-03 04:05+00';
+    ALTER SYSTEM SET work_mem = '7MB';
+    SELECT pg_create_physical_replication_slot('standby');";
+
+const MISTAKES: &str =
+    "REFRESH MATERIALIZED VIEW total; DROP TABLE orders CASCADE; ALTER SYSTEM SET work_mem = '9MB';
+    ALTER USER reader PASSWORD 'second';";
+
+/// What a dump lacks.
+const BEYOND_DUMP: &str = "TABLE total; SELECT name, setting FROM pg_file_settings ORDER BY seqno;
+    SELECT type, database, user_name, auth_method FROM pg_hba_file_rules; SELECT pg_relation_filenode('orders_pkey');";
+
+#[test]
+fn postgresql_13_in_india_below_its_mount() -> Result<()> {
+    let server = Server {
+        settings: &[
+            "datestyle=SQL,DMY",
+            "timezone=Asia/Kolkata",
+            "standard_conforming_strings=off",
+            "array_nulls=off",
+        ],
+        variables: ", PGDATA: /var/lib/postgresql/data/pgdata",
+        keys: USUAL_VOLUME,
+        ..Server::default()
+    };
+    check(&Shop::with_postgresql(13, 1)?, &server)
+}
+
+#[test]
+fn postgresql_17_in_german_with_extensions() -> Result<()> {
+    let shop = Shop::with_postgresql(17, 1)?;
+    shop.cluster
+        .hosts
+        .import(&Image::packed_debian("extensions")?)?;
+    let scripts = format!("{ROOT}/integration-tests/tests/clusters/recovery/image");
+    let changes =
+        ["ENV PGDATA=/var/lib/postgresql/data PATH=/usr/lib/postgresql/17/bin:/usr/sbin:/usr/bin"];
+    derive_image(
+        shop.host(0),
+        ("debian-extensions", IMAGE),
+        (&scripts, "/image"),
+        &changes,
+    )?;
+    shop.ok(&format!(
+        "docker run --name pattern --network none {IMAGE} localedef -i de_DE -f UTF-8 de_DE.UTF-8
+         docker commit --change 'CMD []' --change 'ENV LANG=de_DE.UTF-8' pattern {IMAGE}; docker rm pattern"
+    ))?;
+    let server = Server {
+        settings: &[
+            "datestyle=German",
+            "timezone=America/St_Johns",
+            "intervalstyle=sql_standard",
+            "shared_preload_libraries=pg_cron",
+            "cron.database_name=shop",
+        ],
+        keys: USUAL_VOLUME,
+        schema: "CREATE EXTENSION pg_cron; CREATE EXTENSION vector; CREATE EXTENSION postgis;
+            SELECT cron.schedule('0 0 29 2 *', 'VACUUM');
+            CREATE TABLE places AS SELECT ARRAY[id, 1]::vector(2) AS taste, ST_Point(id, 2, 4326) AS point FROM generate_series(1, 90) AS id;
+            CREATE INDEX ON places USING hnsw (taste vector_l2_ops); CREATE INDEX ON places USING gist (point);",
+        ..Server::default()
+    };
+    check(&shop, &server)
+}
+
+#[test]
+fn postgresql_18_with_icu_and_without_root() -> Result<()> {
+    let server = Server {
+        settings: &[
+            "datestyle=Postgres,YMD",
+            "timezone=Asia/Shanghai",
+            "quote_all_identifiers=on",
+        ],
+        variables: ", PGDATA: /var/lib/postgresql/18/docker, POSTGRES_INITDB_ARGS: --icu-locale=sv",
+        keys: "volumes: ['data:/var/lib/postgresql'], user: postgres, read_only: true, tmpfs: [/tmp, '/run/postgresql:mode=1777']",
+        ..Server::default()
+    };
+    check(&Shop::with_postgresql(18, 1)?, &server)
+}
+
+#[test]
+fn postgresql_19_with_its_wal_on_a_second_volume() -> Result<()> {
+    let server = Server {
+        variables: ", POSTGRES_INITDB_WALDIR: /wal/files",
+        keys: "volumes: ['data:/var/lib/postgresql/data', 'wal:/wal']",
+        ..Server::default()
+    };
+    check(&Shop::with_postgresql(19, 1)?, &server)
+}
+
+fn check(shop: &Shop, server: &Server) -> Result<()> {
+    start(shop, server)?;
+    sql(shop, &[SCHEMA, server.schema].concat())?;
+    shop.ok("swarmlet exec shop_db sh -c 'echo host shop reader 10.1.0.0/16 reject >>$PGDATA/pg_hba.conf'")?;
+    let (dumped, rest) = (dump(shop)?, sql(shop, BEYOND_DUMP)?);
+    let before = now(shop)?;
+    shop.ok(&format!("swarmlet volume verify shop_data --at {before}"))?;
+    sql(shop, MISTAKES)?;
+    shop.ok("swarmlet exec shop_db sh -c 'echo host all all all reject >>$PGDATA/pg_hba.conf'")?;
+    let hashes = "SELECT rolname, rolpassword FROM pg_authid WHERE rolcanlogin ORDER BY 1";
+    let passwords = sql(shop, hashes)?;
+
+    let said = restore(shop, &format!("--at {before}"))?;
+    ensure!(
+        said.contains("standby") && !said.contains("through a dump"),
+        "{said}"
+    );
+    ensure!(dump(shop)? == dumped, "the dumps differ");
+    let found = sql(shop, BEYOND_DUMP)?;
+    ensure!(found == rest, "{found}\nis not\n{rest}");
+    ensure!(sql(shop, hashes)? == passwords);
+    sql(
+        shop,
+        "CREATE EXTENSION amcheck; SELECT bt_index_check('orders_name_key', true)",
+    )?;
+
+    restore(shop, &format!("--at {before} --load-with postgres"))?;
+    ensure!(dump(shop)? == dumped, "the dumps differ after a load");
+    shop.eventually("swarmlet volume ls --copies | grep -c shop_data-before- | grep -x 2")
+}
+
+/// One manager with this server, whose continuous backup has a base.
+pub(super) fn start(shop: &Shop, server: &Server) -> Result<()> {
+    shop.ok(
+        "swarmlet init --advertise-addr 10.0.0.1; swarmlet cluster update --backup-to $PWD/sets",
+    )?;
+    deploy(shop, "shop", server)?;
+    wait_for_base(shop)
+}
+
+pub(super) fn deploy(shop: &Shop, stack: &str, server: &Server) -> Result<()> {
+    let Server {
+        variables, keys, ..
+    } = server;
+    let flags = String::from_iter(
+        server
+            .settings
+            .iter()
+            .map(|setting| format!(", -c, '{setting}'")),
+    );
+    let wal = if keys.contains("wal:") {
+        ", wal: {}"
+    } else {
+        ""
+    };
+    shop.ok(&format!(
+        "cat >{stack}.yaml <<'END'
+services:
+  db: {{image: '{IMAGE}', command: [/image/start-postgres{flags}], stop_signal: SIGINT, {keys},
+    environment: {{POSTGRES_USER: app, POSTGRES_DB: shop, POSTGRES_PASSWORD: sesame{variables}}}}}
+volumes: {{data: {{x-backup: {MARK}}}{wal}}}
+END
+        swarmlet stack deploy --quiet --no-resolve-image -c {stack}.yaml {stack}"
+    ))?;
+    await_server(shop, stack)
+}
+
+fn await_server(shop: &Shop, stack: &str) -> Result<()> {
+    shop.eventually(&format!("swarmlet exec {stack}_db pg_isready -h 127.0.0.1"))
+}
+
+/// Returns all output, as one line.
+pub(super) fn restore(shop: &Shop, flags: &str) -> Result<String> {
+    let said = shop.ok(&format!(
+        "swarmlet volume restore --yes shop_data {flags} 2>&1"
+    ))?;
+    await_server(shop, "shop")?;
+    Ok(Vec::from_iter(said.split_whitespace()).join(" "))
+}
+
+pub(super) fn sql(shop: &Shop, statements: &str) -> Result<String> {
+    shop.ok(&format!("{PSQL} shop <<'END'\n{statements}\nEND"))
+}
+
+/// Dumps differ in their random keys.
+fn dump(shop: &Shop) -> Result<String> {
+    shop.ok(r"swarmlet exec shop_db pg_dumpall -U app --no-role-passwords | grep -v '^.\(un\)\?restrict' | tee -a dumps | md5sum")
+}
