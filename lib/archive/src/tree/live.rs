@@ -5,13 +5,15 @@
 //! | a file has just changed | the pass waits until it rests |
 //! | a file changes while it is read | a second entry follows, which replaces the first one, as usual for tar |
 //! | a file never rests | it is stored as it was read, and named |
+//! | a file that changes does not only grow | it is named as rewritten, because it may belong to a database |
 //! | a file or directory moves to a place that the pass has left | it is stored at the end: see `moved.rs` |
 //! | the times of a file prove nothing: see [`Listing`] | a difference compares its checksum |
 //! | another client of a network file system has changed a file | the pass asks the server, and ignores cached attributes |
 //! | such a client has removed an open file | the name is looked up again |
 
 use std::fs::{File, Metadata};
-use std::io::{self, Write};
+use std::hash::{DefaultHasher, Hasher};
+use std::io::{self, Read, Seek, Write};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -63,6 +65,8 @@ pub struct LiveReport {
     pub unchanged: u64,
     /// Files whose copy may be incomplete.
     pub restless: SomePaths,
+    /// Files whose existing bytes have changed during their copy. The copy of a file that only grows is an earlier state of it.
+    pub rewritten: SomePaths,
     /// Files of databases. A survey finds only those that have a known name.
     pub databases: SomePaths,
     /// The entries that the pass has met.
@@ -111,6 +115,8 @@ pub(super) struct Watch {
 enum Reading {
     Intact,
     Changed,
+    /// It was written to, and has not grown.
+    Rewritten,
     Restless,
 }
 
@@ -302,6 +308,26 @@ impl Watch {
         Ok(false)
     }
 
+    /// Whether the first bytes of a restless file differ after a further wait.
+    fn is_rewritten(&mut self, mut file: &File, length: u64) -> io::Result<bool> {
+        let mut sums = [0; 2];
+        for (sum, pause) in sums.iter_mut().zip([Duration::ZERO, self.pass.rest]) {
+            let pause = pause.min(self.wait_left);
+            self.wait_left -= pause;
+            std::thread::sleep(pause);
+            file.rewind()?;
+            let (mut hasher, mut bytes, mut part) =
+                (DefaultHasher::new(), file.take(length), Vec::new());
+            while bytes.by_ref().take(1 << 20).read_to_end(&mut part)? > 0 {
+                hasher.write(&part);
+                part.clear();
+                self.advance();
+            }
+            *sum = hasher.finish();
+        }
+        Ok(sums[0] != sums[1])
+    }
+
     fn count(&mut self, path: &[u8], metadata: &Metadata, seen: &Seen, earlier: Option<&Seen>) {
         self.meet(path, metadata);
         let report = &mut self.report;
@@ -332,7 +358,7 @@ impl Packer<'_> {
         (mut found, mut metadata): (File, Metadata),
         earlier: Option<&Seen>,
     ) -> Result<Option<Seen>, Error> {
-        let (mut copy, mut is_intact) = (None, false);
+        let (mut copy, mut is_intact, mut is_rewritten) = (None, false, false);
         for _ in 0..READS {
             match self.read_once(name, &found, &mut metadata, earlier, &mut copy) {
                 Ok(Reading::Intact) => {
@@ -340,6 +366,7 @@ impl Packer<'_> {
                     break;
                 }
                 Ok(Reading::Restless) => break,
+                Ok(Reading::Rewritten) => is_rewritten = true,
                 Err(error) if !self.is_stale(&error) => return Err(error),
                 Ok(Reading::Changed) | Err(_) => {}
             }
@@ -352,9 +379,15 @@ impl Packer<'_> {
                 None => break,
             }
         }
+        // A file that can no longer be opened or read was removed, which is no rewrite.
+        let restless = (!is_intact && metadata.is_file()).then(|| self.open(&found).ok());
         if let Some(watch) = &mut self.watch {
             if !is_intact {
                 watch.report.restless.add(&self.path);
+            }
+            let keeps_changing = |file| watch.is_rewritten(&file, metadata.len()).unwrap_or(false);
+            if is_rewritten || restless.flatten().is_some_and(keeps_changing) {
+                watch.report.rewritten.add(&self.path);
             }
             if let Some(seen) = &copy {
                 watch.count(&self.path, &metadata, seen, earlier);
@@ -386,9 +419,16 @@ impl Packer<'_> {
         }
         let seen = copy.insert(self.leaf(name, found, metadata, earlier)?);
         let current = || current_metadata(found).map_err(failed("read", &self.path));
+        let now = (rests && is_read).then(current).transpose()?;
+        let changed = now.filter(|now| !has_same_content(metadata, now));
+        let is_rewritten = |now: &Metadata| {
+            now.len() <= metadata.len() && now.modified().ok() != metadata.modified().ok()
+        };
         Ok(if !rests {
             Reading::Restless
-        } else if seen.notes.is_torn || (is_read && !has_same_content(metadata, &current()?)) {
+        } else if changed.as_ref().is_some_and(is_rewritten) {
+            Reading::Rewritten
+        } else if seen.notes.is_torn || changed.is_some() {
             Reading::Changed
         } else {
             Reading::Intact

@@ -375,7 +375,7 @@ impl Packer<'_> {
     }
 
     /// Opens the file or directory behind a descriptor with `O_PATH` for reading.
-    fn open(&self, found: &File) -> Result<File, Error> {
+    pub(super) fn open(&self, found: &File) -> Result<File, Error> {
         let name = DecInt::from_fd(found);
         let opened = fs::openat(&self.descriptors, name, OFlags::CLOEXEC, Mode::empty());
         opened.map(File::from).map_err(failed("open", &self.path))

@@ -126,6 +126,35 @@ fn a_file_that_never_rests_is_stored_and_named() {
     assert!(stored.len() >= 600_000 && now.starts_with(&stored));
 }
 
+#[test]
+fn a_file_that_is_rewritten_in_place_is_told_from_one_that_grows() {
+    use std::os::unix::fs::FileExt;
+    use std::sync::atomic::{AtomicBool, Ordering};
+
+    let (from, has_ended) = (directory(), AtomicBool::new(false));
+    let [log, table] =
+        ["log", "table"].map(|name| fs::File::create(from.path().join(name)).unwrap());
+    let pass = LivePass {
+        rest: Duration::from_millis(200),
+        ..LivePass::default()
+    };
+    let report = std::thread::scope(|scope| {
+        scope.spawn(|| {
+            for turn in (0..60_000_u64).take_while(|_| !has_ended.load(Ordering::Relaxed)) {
+                // Both files grow.
+                for (file, offset) in [(&log, turn * 8), (&table, turn * 8), (&table, 0)] {
+                    file.write_all_at(&turn.to_le_bytes(), offset).unwrap();
+                }
+                std::thread::sleep(Duration::from_millis(1));
+            }
+        });
+        let report = pass.pack(from.path(), None, &mut Vec::new());
+        has_ended.store(true, Ordering::Relaxed);
+        report.unwrap()
+    });
+    assert_eq!(report.rewritten.first, [Path::new("table")]);
+}
+
 /// Packs `from` after a survey, and runs a script while the large file `m` is read.
 fn pack_during(from: &Path, since: Option<&Listing>, script: &str) -> (Vec<u8>, Option<Listing>) {
     shell(from, "head -c 600000 /dev/urandom >m");
