@@ -52,8 +52,8 @@ mod traffic;
 
 pub use data::{
     anonymous_data, backup_schedule, backup_sets, cleanup, data_warnings, drill, evacuation, files,
-    host_paths, images, latest_state, losses, operations, restore, second_servers, slot_data,
-    stacks, untied_writers, volumes, wal,
+    first_backups, host_paths, images, latest_state, losses, operations, restore, second_servers,
+    slot_data, stacks, test_restores, untied_writers, volumes, wal,
 };
 pub use nodes::{
     clock, diagnosis, disk_space, divergence, engine_restart, eviction, expulsion, hosts, leader,

@@ -226,6 +226,8 @@ impl<'a> Applying<'a> {
         if self.new.restores.is_some() {
             self.changed.extend(update::hasten(state, change, &id)?);
         }
+        self.changed
+            .extend(service::begin_default_backups(state, &id));
         self.services.push(id);
         self.note(changed, "service", &spec.name, action);
         Ok(())

@@ -52,6 +52,7 @@ pub(super) fn open(
     // Services behind a gate lose their ports to this one.
     service::check_ports_of(state, id, &spec.ports, |other| other.gate.is_none())?;
     let mut changed = update::deploy(state, change, id, &spec)?;
+    changed.extend(service::begin_default_backups(state, id));
     if is_rollback {
         changed.extend(update::hasten(state, change, id)?);
     }

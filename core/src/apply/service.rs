@@ -51,6 +51,7 @@ pub(super) fn create(
         prefers_start_first: spec.suits_start_first() && rules::is_in_force(state, rules::GATES),
         has_slot_data: false,
         step_repeat: None,
+        has_default_backups: rules::is_in_force(state, rules::DEFAULT_BACKUPS),
         id: id.clone(),
         version: change.index,
         created_at: change.at,
@@ -75,6 +76,16 @@ pub(super) fn create(
     state.services.insert(id.clone(), Arc::new(service));
     state.set_addresses(id, addresses);
     Ok(vec![Changed::Service(id.clone())])
+}
+
+/// Gives a service of an earlier release the default backups. It keeps its version, because its specification stays.
+pub(super) fn begin_default_backups(state: &mut State, id: &ServiceId) -> Option<Changed> {
+    if state.service(id)?.has_default_backups || !rules::is_in_force(state, rules::DEFAULT_BACKUPS)
+    {
+        return None;
+    }
+    state.service_mut(id)?.has_default_backups = true;
+    Some(Changed::Service(id.clone()))
 }
 
 pub(super) fn autoscale(

@@ -47,7 +47,12 @@ pub(super) fn set_spec(
     file::resolve(state, &mut spec)?;
     let unprepared = unprepared_version(state, service);
     let (version, is_run) = (service.spec_version, asks_for_run(service, &spec));
+    let is_update = !is_scaling(&service.spec, &spec);
     let mut changed = change_spec(state, change, id, spec)?;
+    if is_update && !changed.is_empty() {
+        // The change of the specification already names the service.
+        super::service::begin_default_backups(state, id);
+    }
     changed.extend(withdraw(state, change, id, unprepared)?);
     if find(state, id)?.spec_version != version && !is_run {
         changed.extend(gate::lift(state, change, id));

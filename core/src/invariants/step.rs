@@ -61,6 +61,9 @@ fn with_counts_of<'a>(old: &'a Service, new: &Service) -> Cow<'a, Service> {
         old.to_mut().has_slot_data = new.has_slot_data;
         old.to_mut().host_paths.clone_from(&new.host_paths);
     }
+    if new.has_default_backups && !old.has_default_backups {
+        old.to_mut().has_default_backups = true;
+    }
     if old.failed_requests != new.failed_requests {
         old.to_mut()
             .failed_requests

@@ -29,6 +29,12 @@ pub struct BackupSchedule {
     pub at: Option<BackupTime>,
     /// Whether the restore of each new backup of a volume is rehearsed.
     pub verifies: bool,
+    /// Whether a user has turned the default test restores off.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub skips_test_restores: bool,
+    /// The latest test restore of each volume with a built-in dump.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub test_restores: Vec<TestRestore>,
     /// When the destination was set.
     pub since: Timestamp,
     /// A user has asked for a set of this time or later, which has not begun yet.
@@ -71,6 +77,29 @@ pub struct LatestState {
     /// The latest state from which this cluster was restored on a new host; empty for any other beginning.
     #[serde(skip)]
     pub origin: String,
+}
+
+/// What the [test restores](crate::test_restores) of a volume have shown.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct TestRestore {
+    /// The name of its backups.
+    pub volume: String,
+    /// When the last test ended; zero if none has.
+    pub at: Timestamp,
+    /// The images of the database's task at that time.
+    pub images: String,
+    /// The [data](super::Volume::data) of the tested dump.
+    #[serde(skip)]
+    pub data: Timestamp,
+    /// Why the last test has failed.
+    pub failure: Option<String>,
+    /// The set with the last dump that has passed.
+    pub passed_set: Option<Timestamp>,
+    /// The set with the dump whose test has begun.
+    pub pending_set: Option<Timestamp>,
+    /// Why the test that is due has no result yet.
+    pub postponed: Option<String>,
 }
 
 /// The mounts of a destination, and the backups that it no longer has.

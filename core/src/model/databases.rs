@@ -68,6 +68,11 @@ impl Database {
         self.pair
     }
 
+    /// The same for the database of this [name](Self::name).
+    pub(crate) fn pair_of(name: &str) -> Option<&'static str> {
+        KNOWN.iter().find(|known| known.name == name)?.pair
+    }
+
     /// Why a volume cannot be marked `live`.
     #[must_use]
     pub fn refusal(self, volume: &str) -> String {

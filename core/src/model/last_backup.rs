@@ -29,6 +29,9 @@ pub struct LastBackup {
     /// Names the files of databases that a live backup has copied.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub database_files: Option<String>,
+    /// Names the files that were being rewritten in place while a live backup copied them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rewritten_files: Option<String>,
 }
 
 /// Records a backup that was stored.

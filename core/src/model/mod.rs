@@ -101,7 +101,7 @@ pub use backup_mark::{
 };
 pub use backup_schedule::{
     BackupFailure, BackupSchedule, BackupTime, DestinationState, GoodBackup, LatestState, LostSet,
-    MissingBackup,
+    MissingBackup, TestRestore,
 };
 pub use calendar::Calendar;
 pub use certificate::{

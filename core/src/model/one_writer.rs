@@ -71,7 +71,7 @@ impl Mount {
     }
 
     /// Whether its source or an option of its driver contains such a placeholder.
-    pub(super) fn contains(&self, wanted: fn(Placeholder) -> bool) -> bool {
+    pub(crate) fn contains(&self, wanted: fn(Placeholder) -> bool) -> bool {
         let options = self.options.volume.driver.options.values();
         let texts = options.chain([&self.source]);
         // Agents reject a text with an invalid placeholder.

@@ -118,6 +118,20 @@ pub enum OperationAction {
 }
 
 impl Operation {
+    /// Ends the name that a default [test restore](crate::test_restores) has in place of a volume's. A user's verification has
+    /// another one, so that it need not wait.
+    pub const DEFAULT_TEST: &str = "-test-restore";
+
+    /// Whether it is such a test.
+    #[must_use]
+    pub fn is_default_test(&self) -> bool {
+        self.kind == OperationKind::Verify
+            && self
+                .volumes
+                .iter()
+                .any(|name| name.ends_with(Self::DEFAULT_TEST))
+    }
+
     /// The beginning of the names of the volumes that a loader uses, and that go with it.
     pub(crate) const SCRATCH: &str = "swarmlet-scratch-";
 

@@ -78,6 +78,9 @@ pub struct Service {
     /// Whether its tasks have [slot data](crate::slot_data). Updates then stop first by default.
     #[serde(skip)]
     pub has_slot_data: bool,
+    /// Whether its volumes get backups without a mark. A service of version 0.6.0 has this from its next deployment on.
+    #[serde(skip)]
+    pub has_default_backups: bool,
     /// What the answers of its tasks have shown.
     #[serde(skip_serializing_if = "FailedRequests::is_empty")]
     pub failed_requests: FailedRequests,

@@ -44,7 +44,8 @@ impl<'a> MemberVolumes<'a> {
     /// The database with which a volume starts empty after a lost cluster.
     #[must_use]
     pub fn emptied_with(state: &'a State, name: &str) -> Option<Self> {
-        let mut databases = Self::all(state).filter(|members| members.dump().is_some());
+        let mut databases = Self::all(state)
+            .filter(|members| members.dump().is_some() || members.has_default_dump());
         databases.find(|database| database.emptied().any(|members| members.contains(name)))
     }
 
@@ -130,6 +131,16 @@ impl<'a> MemberVolumes<'a> {
             BackupMethod::Dump(dump) => Some(dump),
             BackupMethod::Live | BackupMethod::Files => None,
         }
+    }
+
+    /// Whether they may have a dump without a mark. Their service has only one dump, so its other volumes need no backup.
+    pub(crate) fn has_default_dump(self) -> bool {
+        let spec = &self.service.spec;
+        let is_skipped = |source: &str| spec.skipped_sources().any(|skipped| skipped == source);
+        let mut sources = spec.slot_sources();
+        self.service.has_default_backups
+            && !spec.marks(self.source)
+            && sources.all(|source| is_skipped(source) != (source == self.source))
     }
 
     /// Why clients must wait for a restore.

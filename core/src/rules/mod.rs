@@ -96,6 +96,9 @@ pub(crate) const SLOT_DATA: u32 = 7;
 /// The schema in which the latest state is recorded, and a restore repeats steps.
 pub(crate) const WHOLE_RESTORES: u32 = 7;
 
+/// The schema in which volumes get backups without a mark, and the schedule records its test restores.
+pub(crate) const DEFAULT_BACKUPS: u32 = 7;
+
 /// Whether every manager applies the rules that came with this schema.
 pub(crate) fn is_in_force(state: &State, schema: u32) -> bool {
     let cluster = state.cluster();

@@ -22,6 +22,18 @@ pub const FEATURES: &[Feature] = &[
         },
     },
     PREVIEWS,
+    // They are never refused: only services with default backups get test restores, and the leader leaves the rest out.
+    Feature {
+        name: "default backups",
+        schema: crate::rules::DEFAULT_BACKUPS,
+        is_used: |asked| match asked {
+            Asked::Command(Command::SetBackupSchedule { schedule, .. }) => schedule
+                .iter()
+                .any(|schedule| schedule.skips_test_restores || !schedule.test_restores.is_empty()),
+            Asked::Command(Command::NoteBackup(note)) => note.backup.rewritten_files.is_some(),
+            _ => false,
+        },
+    },
     // Only managers see them, and only an instance gets such a command.
     Feature {
         name: "the instances of stacks",

@@ -95,9 +95,7 @@ pub fn mark_advice(state: &State, names: &[&str]) -> String {
 }
 
 fn step(spec: &ServiceSpec, container: &ContainerSpec, mount: &Mount) -> String {
-    let is_in_stack = spec.labels.contains_key(NAMESPACE_LABEL);
-    let (source, target) = (&mount.source, &mount.target);
-    let files = if is_in_stack { "true" } else { "files" };
+    let (source, files) = (&mount.source, files_value(spec));
     let (value, note) = match pair(container, mount) {
         _ if !spec.can_mark(source) => (
             "false",
@@ -110,7 +108,36 @@ fn step(spec: &ServiceSpec, container: &ContainerSpec, mount: &Mount) -> String 
         None if container.database_in(mount).is_some() => (files, ""),
         None => (files, " (for uploads, the value `live` stops no task)"),
     };
-    if !is_in_stack {
+    line(spec, container, mount, value, note)
+}
+
+/// How to mark a volume for which neither a built-in dump nor `live` is safe.
+pub(super) fn safe_step(spec: &ServiceSpec, container: &ContainerSpec, mount: &Mount) -> String {
+    if spec.has_primary() && mount.is_per_slot() {
+        return step(spec, container, mount);
+    }
+    let note = " (its services then stop briefly for each backup; a dump command avoids that)";
+    line(spec, container, mount, files_value(spec), note)
+}
+
+fn files_value(spec: &ServiceSpec) -> &'static str {
+    if spec.labels.contains_key(NAMESPACE_LABEL) {
+        "true"
+    } else {
+        "files"
+    }
+}
+
+/// How to give a mount this mark. The note follows it.
+pub(super) fn line(
+    spec: &ServiceSpec,
+    container: &ContainerSpec,
+    mount: &Mount,
+    value: &str,
+    note: &str,
+) -> String {
+    let (source, target) = (&mount.source, &mount.target);
+    if !spec.labels.contains_key(NAMESPACE_LABEL) {
         let name = &spec.name;
         let quote = if source.contains('{') { "'" } else { "" };
         return format!(
@@ -152,34 +179,10 @@ fn pair(container: &ContainerSpec, mount: &Mount) -> Option<&'static str> {
     // A mirror puts folders before the name, or leaves `library` out.
     let path = format!("/library/{}", image.path());
     let is_image = |name: &&str| path.ends_with(&format!("/{name}"));
-    let variable = |name: &str| {
-        let mut values = container
-            .env
-            .iter()
-            .filter_map(|entry| entry.strip_prefix(name)?.strip_prefix('='));
-        values.next_back().filter(|value| !value.is_empty())
-    };
-    let has = |names: &[&str]| {
-        names.iter().any(|name| {
-            variable(name)
-                .or_else(|| variable(&format!("{name}_FILE")))
-                .is_some()
-        })
-    };
     let (pair, data) = if POSTGRES_IMAGES.iter().any(is_image) {
-        (
-            "postgres",
-            variable("PGDATA").unwrap_or("/var/lib/postgresql/data"),
-        )
-    } else if is_image(&"library/mariadb") {
-        let hides_root = has(&[
-            "MARIADB_RANDOM_ROOT_PASSWORD",
-            "MYSQL_RANDOM_ROOT_PASSWORD",
-            "MARIADB_ROOT_PASSWORD_HASH",
-        ]);
-        if hides_root && !has(&["MARIADB_USER", "MYSQL_USER"]) {
-            return None;
-        }
+        let data = variable(container, "PGDATA");
+        ("postgres", data.unwrap_or("/var/lib/postgresql/data"))
+    } else if is_image(&"library/mariadb") && can_log_in(container, "mariadb") {
         ("mariadb", "/var/lib/mysql")
     } else {
         return None;
@@ -190,6 +193,38 @@ fn pair(container: &ContainerSpec, mount: &Mount) -> Option<&'static str> {
         .filter(|other| path_below(&other.target, data).is_some());
     let has_data = above.max_by_key(|other| other.target.len()) == Some(mount);
     (has_data && mount.options.volume.subpath.is_empty()).then_some(pair)
+}
+
+/// Whether a named pair finds a password in the variables of a container. Bitnami's images have other ones.
+pub(super) fn can_log_in(container: &ContainerSpec, pair: &str) -> bool {
+    if pair == Dump::POSTGRES {
+        return !has_any(container, &["POSTGRESQL_PASSWORD"])
+            || has_any(container, &["POSTGRES_PASSWORD", "PGPASSWORD"]);
+    }
+    !hides_root(container) || has_any(container, &["MARIADB_USER", "MYSQL_USER"])
+}
+
+/// Whether the password of MariaDB's root is unknown.
+pub(super) fn hides_root(container: &ContainerSpec) -> bool {
+    let names = [
+        "MARIADB_RANDOM_ROOT_PASSWORD",
+        "MYSQL_RANDOM_ROOT_PASSWORD",
+        "MARIADB_ROOT_PASSWORD_HASH",
+    ];
+    has_any(container, &names)
+}
+
+fn has_any(container: &ContainerSpec, names: &[&str]) -> bool {
+    names.iter().any(|name| {
+        let in_file = || variable(container, &format!("{name}_FILE"));
+        variable(container, name).or_else(in_file).is_some()
+    })
+}
+
+fn variable<'a>(container: &'a ContainerSpec, name: &str) -> Option<&'a str> {
+    let entries = container.env.iter();
+    let mut values = entries.filter_map(|entry| entry.strip_prefix(name)?.strip_prefix('='));
+    values.next_back().filter(|value| !value.is_empty())
 }
 
 /// All warnings about the marks of a service.

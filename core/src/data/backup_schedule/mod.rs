@@ -1,12 +1,15 @@
 //! Decides when the leader makes a backup set, and of which volumes.
 //!
 //! ```text
-//! due ─▶ begin ─▶ marker ─▶ each marked volume ─▶ the cluster ─▶ list, remove old sets ─▶ succeed
+//! due ─▶ begin ─▶ marker ─▶ each planned volume ─▶ the cluster ─▶ list, remove old sets ─▶ succeed
 //!        (log)      └──────────────┴── failure ────────┴─▶ fail (log) ─▶ pause ─▶ continue the same set      (log)
 //! ```
 //!
 //! The state says which set is open, and the destination says which of its objects exist. An attempt stores only the
 //! missing ones. [`backup_sets`](crate::backup_sets) has the names, and `manager/src/scheduled` carries attempts out.
+//!
+//! A volume is in the set by its mark, or else by default: see `defaults.rs`. Between two sets, the leader stores
+//! [first backups](crate::first_backups), and makes [test restores](crate::test_restores).
 //!
 //! # Invariants
 //!
@@ -31,6 +34,7 @@
 //! | the destination is changed or removed | the attempt ends; the old destination is not touched again |
 //! | the cluster is restored on a new host | nothing is due until its volumes have returned, for at most an hour |
 
+mod defaults;
 mod destination;
 mod marks;
 #[cfg(test)]
@@ -48,7 +52,11 @@ use crate::model::{
     Mount, MountKind, Node, Part, Placeholder, Service, Timestamp, Version, cut, template,
 };
 use crate::rules::members::{MemberVolumes, backup_name, backup_record};
+use crate::rules::{DEFAULT_BACKUPS, is_in_force};
 use crate::state::State;
+#[cfg(test)]
+pub(crate) use defaults::tests::{postgres, running};
+pub use defaults::{Unprotected, default_advice, unprotected};
 pub use destination::{Mounts, Observation, last_backup};
 pub(crate) use marks::{UNCHECKED_REMEDY, unchecked_dumps};
 pub use marks::{dump_mark, is_skipped, mark_advice, mark_of, mark_warnings, misplaced_marks};
@@ -100,8 +108,19 @@ pub struct Settings {
     pub at: Option<String>,
     /// The zone of that time.
     pub timezone: Option<String>,
-    /// See [`BackupSchedule::verifies`].
-    pub verifies: Option<bool>,
+    /// Which backups get a test restore.
+    pub verification: Option<Verification>,
+}
+
+/// The values of `--backup-verify`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Verification {
+    /// No backup.
+    Never,
+    /// Some built-in dumps: see [`test_restores`](crate::test_restores).
+    Auto,
+    /// Each backup of each set.
+    Always,
 }
 
 /// What is due, for a leader that is not in the middle of an attempt.
@@ -142,17 +161,48 @@ pub fn renews_cluster(state: &State, set: Timestamp) -> bool {
         .is_some_and(|cluster| set.0 >= cluster.incarnation)
 }
 
-/// The volumes of the next set, by name. A local volume without a record has no data yet. If services disagree, a dump
+/// The volumes with a mark, by name. A local volume without a record has no data yet. If services disagree, a dump
 /// wins, and `live` loses. A volume without tasks has no container for a dump, but its files are consistent.
 #[must_use]
 pub fn marked(state: &State) -> BTreeMap<String, BackupMethod> {
-    marked_by(state, state.services())
+    when_idle(state, &in_use(state), marked_by(state, state.services()))
 }
 
-/// The [`marked`] volumes that get scheduled backups.
+/// The volumes of the next set: the [`marked`] ones outside previews, and those with a default method.
 #[must_use]
 pub fn scheduled(state: &State) -> BTreeMap<String, BackupMethod> {
-    marked_by(state, scheduling(state))
+    let in_use = in_use(state);
+    let mut all = defaults::methods(state, &in_use);
+    all.extend(marked_by(state, scheduling(state)));
+    when_idle(state, &in_use, all)
+}
+
+/// Whether scheduled backups include a volume, so that a restore should find a backup of it.
+#[must_use]
+pub fn should_have_backup(state: &State, name: &str) -> bool {
+    state.backup_schedule().is_some() && planned(state).contains_key(&backup_name(state, name))
+}
+
+/// The recorded volumes that no set includes, although they are neither [`unprotected`] nor have `x-backup: false`. Their
+/// services are gone, or were last deployed by an earlier release.
+#[must_use]
+pub fn left_out(state: &State) -> Vec<&str> {
+    let scheduled = scheduled(state);
+    let has_default =
+        |name: &str| mounts_of(state, name).any(|(service, _)| service.has_default_backups);
+    let names = state.volumes().filter(|volume| {
+        let name = &volume.name;
+        !scheduled.contains_key(name)
+            && !is_skipped(state, name)
+            && (volume.is_per_node || !has_default(name))
+    });
+    names.map(|volume| volume.name.as_str()).collect()
+}
+
+/// Whether all managers know default backups, and what they record.
+#[must_use]
+pub fn knows_defaults(state: &State) -> bool {
+    is_in_force(state, DEFAULT_BACKUPS)
 }
 
 /// The services whose marks schedule backups. Those of a preview only say how a command backs a volume up.
@@ -179,8 +229,22 @@ fn marked_by<'a>(
             }
         }
     }
-    let tasks = state.tasks().filter(|it| it.is_member() && it.is_live());
-    let in_use: BTreeSet<String> = tasks.flat_map(|task| task.volumes()).collect();
+    marked
+}
+
+fn in_use(state: &State) -> BTreeSet<String> {
+    let tasks = state
+        .tasks()
+        .filter(|task| task.is_member() && task.is_live());
+    tasks.flat_map(|task| task.volumes()).collect()
+}
+
+/// Replaces the dump of each volume without tasks by a copy of its files.
+fn when_idle(
+    state: &State,
+    in_use: &BTreeSet<String>,
+    mut marked: BTreeMap<String, BackupMethod>,
+) -> BTreeMap<String, BackupMethod> {
     for (name, method) in &mut marked {
         if *method != BackupMethod::Live
             && !in_use.contains(name)
@@ -350,14 +414,18 @@ pub fn configured(
             "invalid number of backups to keep {keep}: expected 1 to {MAX_KEEP}"
         ));
     }
-    let verifies = given
-        .verifies
-        .unwrap_or(known.is_some_and(|it| it.verifies));
+    let (verifies, skips_test_restores) = match given.verification {
+        Some(given) => (given == Verification::Always, given == Verification::Never),
+        None => known.map_or((false, false), |known| {
+            (known.verifies, known.skips_test_restores)
+        }),
+    };
     let mut schedule = match known.filter(|known| known.destination == *destination) {
         Some(known) => BackupSchedule {
             interval,
             keep,
             verifies,
+            skips_test_restores,
             ..known.clone()
         },
         None => BackupSchedule {
@@ -366,6 +434,8 @@ pub fn configured(
             interval,
             keep,
             verifies,
+            skips_test_restores,
+            test_restores: Vec::new(),
             at: None,
             since: now,
             requested: None,
@@ -379,6 +449,7 @@ pub fn configured(
             latest_state: None,
         },
     };
+    schedule.test_restores.retain(|_| !skips_test_restores);
     time_of_day::configure(&mut schedule, known, given, now)?;
     Ok(schedule)
 }

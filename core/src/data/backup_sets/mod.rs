@@ -7,7 +7,9 @@
 //!                                    volumes/NAME.size-S-R   empty; the stored and the restored size of files
 //!                                    volumes/NAME.base-SET   or NAME.listing: see `differences.rs`
 //!                                    volumes/NAME.backup
-//!                                    incomplete             only while a marked volume is missing
+//!                                    incomplete             only while a planned volume is missing
+//!                                    unprotected            names the data that has no safe backup
+//!                                    new-volumes            the set has only first backups: see `first_backups`
 //!                                    images                 names its layers: see `images::backups`
 //!                                    cluster.backup         last; the set is complete with it, unless it is marked so
 //! ```
@@ -28,7 +30,7 @@ use crate::moment;
 pub(crate) use choice::prefix_of;
 pub use choice::{History, Saved, presumed_data};
 pub use differences::{choose_base, is_worth_difference, sibling_set};
-pub use retention::{expired, is_being_read, removals};
+pub use retention::{expired, is_being_read, removals, spare};
 
 /// The content of [`Item::Marker`].
 pub const MARKER: &[u8] =
@@ -49,6 +51,10 @@ pub enum Item {
     Marker,
     /// Says that a volume is missing, although the set may have the backup of the cluster.
     Incomplete,
+    /// Says that the set has only [first backups](crate::first_backups).
+    NewVolumes,
+    /// Says that some data is [unprotected](crate::backup_schedule::unprotected). The set may still be complete.
+    Unprotected,
     /// Says what the backup of the volume with this name has. It is stored before that backup; version 0.2 stored none.
     Data(String, Content),
     /// The sizes of a backup of files. Version 0.4 stored none.
@@ -139,9 +145,13 @@ impl Item {
             | Self::Base(name, _)
             | Self::Listing(name)
             | Self::Volume(name) => Some(name),
-            Self::Writer(_) | Self::Marker | Self::Incomplete | Self::Images | Self::Cluster => {
-                None
-            }
+            Self::Writer(_)
+            | Self::Marker
+            | Self::Incomplete
+            | Self::NewVolumes
+            | Self::Unprotected
+            | Self::Images
+            | Self::Cluster => None,
         }
     }
 
@@ -174,6 +184,8 @@ impl Item {
             Self::Writer(writer) => format!("by-{}", writer.0),
             Self::Marker => "scheduled".to_owned(),
             Self::Incomplete => "incomplete".to_owned(),
+            Self::NewVolumes => "new-volumes".to_owned(),
+            Self::Unprotected => "unprotected".to_owned(),
             Self::Images => "images".to_owned(),
             Self::Data(name, Content { data, is_dump }) => {
                 let kind = if *is_dump { "dump" } else { "files" };
@@ -384,8 +396,15 @@ fn parse(path: &str) -> Option<(&str, Timestamp, Item)> {
             (Item::Writer(Timestamp(file[3..].parse().ok()?)), time)
         }
         (file, time) => {
-            let mut items =
-                [Item::Marker, Item::Incomplete, Item::Images, Item::Cluster].into_iter();
+            let mut items = [
+                Item::Marker,
+                Item::Incomplete,
+                Item::NewVolumes,
+                Item::Unprotected,
+                Item::Images,
+                Item::Cluster,
+            ]
+            .into_iter();
             (items.find(|item| item.name() == file)?, time)
         }
     };

@@ -60,6 +60,17 @@ pub fn removals(
     removals
 }
 
+/// Takes the dump of a volume in the set of this time out of the [`removals`].
+pub fn spare(removals: &mut Vec<BackupSet>, name: &str, time: Timestamp) {
+    for set in removals.iter_mut() {
+        if set.time == time && set.has_volume(name) {
+            set.items
+                .retain(|item, _| *item != Item::Marker && item.belongs_to() != Some(name));
+        }
+    }
+    removals.retain(|set| !set.items.is_empty());
+}
+
 /// The sets of which [`removals`] leaves nothing, oldest first.
 #[must_use]
 pub fn expired<'a>(
@@ -121,7 +132,8 @@ fn kept_sets(
 pub fn is_being_read(state: &State, now: Timestamp) -> bool {
     state.operations().any(|operation| match operation.kind {
         OperationKind::Backup | OperationKind::Move => false,
-        OperationKind::Verify => operation.is_active(),
+        // Retention spares the dump of a default test.
+        OperationKind::Verify => operation.is_active() && !operation.is_default_test(),
         OperationKind::Restore | OperationKind::Load => {
             operation.is_active()
                 || (operation.phase == OperationPhase::Failed

@@ -143,3 +143,28 @@ fn a_set_without_a_volume_restores_the_cluster_and_replaces_no_other_set() {
     assert!(expired(4).is_empty());
     assert_eq!(expired(3), [&sets[1]]);
 }
+
+#[test]
+fn first_backups_push_no_set_out_and_a_tested_dump_is_spared() {
+    let mut stored = stored(&[
+        (1, 1, "mvc"),
+        (1, 2, "mvc"),
+        (1, 3, "mv"),
+        (1, 4, "mv"),
+        (1, 5, "mvc"),
+    ]);
+    let day = |number| Timestamp(number * DAY_MS);
+    for (number, item) in [
+        (3, Item::NewVolumes),
+        (4, Item::NewVolumes),
+        (5, Item::Unprotected),
+    ] {
+        stored.push(set_location(&prefix(), &cluster(1), day(number)).join(&item.name()));
+    }
+    let sets = found(&prefix(), &stored);
+    let mut removed = removals(&sets, &cluster(1), day(5), 2, &BTreeSet::new());
+    assert_eq!(removed, sets[..1]);
+    spare(&mut removed, "data", day(1));
+    assert_eq!(Vec::from_iter(removed[0].items.keys()), [&Item::Cluster]);
+    assert_eq!(expired(&sets, &cluster(1), day(5), 1).len(), 4);
+}

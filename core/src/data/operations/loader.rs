@@ -193,6 +193,10 @@ impl Loader {
             if operation.kind == OperationKind::Verify {
                 container.engine.devices.clear();
             }
+            // No one has asked for it, so it must not cost the real server its memory.
+            if operation.is_default_test() {
+                container.engine.settings.oom_score_adj = Some(1000);
+            }
             self.name_loopback(container);
             self.keep_wal_inside(container);
             self.replace_mounts(state, operation, container)?;

@@ -275,7 +275,8 @@ pub fn unused_name(state: &State, name: &str) -> Option<String> {
     })
 }
 
-/// Chooses the task in which a command makes or loads a dump of a volume. A task that writes is preferred.
+/// Chooses the task in which a command makes or loads a dump of a volume. A task that writes is preferred, and
+/// among those the server of a database.
 ///
 /// # Errors
 /// No such task runs, or tasks of several services could be meant.
@@ -293,6 +294,17 @@ pub fn running_user<'a>(state: &'a State, name: &str) -> Result<&'a Task, Refuse
     };
     if !users.iter().all(|task| only_reads(task)) {
         users.retain(|task| !only_reads(task));
+    }
+    let is_server = |task: &Task| {
+        state.service(&task.service).is_some_and(|service| {
+            let mut servers = service.spec.database_servers_in(&task.spec).into_iter();
+            servers.any(|server| {
+                server.is_certain && service.volume_of_slot(&server.mount.source, task.slot) == name
+            })
+        })
+    };
+    if users.iter().any(|task| is_server(task)) {
+        users.retain(|task| is_server(task));
     }
     let services: BTreeSet<&str> = users.iter().map(|it| it.service_name.as_str()).collect();
     if services.len() > 1 {

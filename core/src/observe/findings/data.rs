@@ -339,10 +339,8 @@ fn failing(schedule: &BackupSchedule) -> Option<Finding> {
 }
 
 fn unmarked(state: &State, in_use: &BTreeSet<String>) -> Option<Finding> {
-    let marked = backup_schedule::scheduled(state);
-    let names = state.volumes().map(|volume| volume.name.as_str());
-    let names = names.filter(|name| in_use.contains(*name) && !marked.contains_key(*name));
-    let names = Vec::from_iter(names.filter(|name| !backup_schedule::is_skipped(state, name)));
+    let mut names = backup_schedule::left_out(state);
+    names.retain(|name| in_use.contains(*name));
     (!names.is_empty()).then(|| {
         Warning
             .of(
@@ -351,7 +349,10 @@ fn unmarked(state: &State, in_use: &BTreeSet<String>) -> Option<Finding> {
                     "these volumes are in use, but not backed up: {}",
                     names.join(", ")
                 ),
-                &backup_schedule::mark_advice(state, &names),
+                &format!(
+                    "deploy their services again, which gives them the default backup; or {}",
+                    backup_schedule::mark_advice(state, &names)
+                ),
             )
             .named("backup-unmarked")
     })

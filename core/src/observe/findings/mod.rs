@@ -18,6 +18,7 @@ mod inner_volumes;
 mod nodes;
 mod ports;
 mod primary;
+mod protection;
 mod requests;
 mod restarts;
 mod services;
@@ -117,6 +118,7 @@ pub fn all(state: &State, now: Timestamp) -> Vec<Finding> {
     }
     found.extend(ports::public_metrics(state));
     found.extend(data::find(state, now));
+    found.extend(protection::find(state, now));
     found.extend(wal::find(state, now));
     found.extend(hosts_of_data::returned_copies(state, now));
     let shared = crate::losses::stacks::shared_databases(state).into_iter();

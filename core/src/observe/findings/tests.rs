@@ -262,6 +262,9 @@ fn backups_that_hang_fail_or_leave_a_volume_out_are_found() {
         ));
     };
     edit(&mut world, BackupSchedule::begin);
+    check(&world, 0, &[]);
+    let id = crate::testing::service_id(1);
+    world.state.service_mut(&id).unwrap().has_default_backups = false;
     check(
         &world,
         0,

@@ -86,11 +86,20 @@ fn ended_backups(
             let is_replaced = wanted
                 .iter()
                 .any(|new| new.name == old.name || new.can_mark_like(old, source));
-            if is_replaced && !wanted.iter().any(|it| it.marks(source)) {
-                warnings.insert(format!(
-                    "this deployment stops the scheduled backups of volume {source}: {advice}"
-                ));
+            if !is_replaced || wanted.iter().any(|new| new.marks(source)) {
+                continue;
             }
+            let skips = |new: &&ServiceSpec| new.skipped_sources().any(|skipped| skipped == source);
+            let has_default =
+                wanted.iter().any(|new| new.can_mark(source)) && !wanted.iter().any(skips);
+            warnings.insert(if has_default {
+                format!(
+                    "this deployment removes the backup setting of volume {source}, so the default applies: to keep the \
+                     setting, add x-backup to the volume again"
+                )
+            } else {
+                format!("this deployment stops the scheduled backups of volume {source}: {advice}")
+            });
         }
     }
     warnings

@@ -38,7 +38,7 @@ pub(crate) use eligible::{keeps, keeps_last, takes, wanted};
 pub(crate) use filter::engine_answers;
 pub use filter::{Refusal, suits};
 pub(crate) use other_hosts::{NewHost, fit_elsewhere, lacks_node};
-pub(crate) use relocation::could_take;
+pub(crate) use relocation::{could_take, fits_copy};
 pub(crate) use successor::{
     fits_after_hold, fits_in_place_of, has_place, needs_place_of, start_obstacle,
 };

@@ -54,6 +54,14 @@ pub(crate) fn could_take(
     Ok(())
 }
 
+/// Whether a node could run a further container with the constraints and the reservations of a task.
+pub(crate) fn fits_copy(state: &State, node: &Node, task: &Task) -> bool {
+    let mut copy = task.clone();
+    copy.ports.clear();
+    filter::lasting(node, &copy).is_ok()
+        && placement::fits(node, &state.load(&node.id), 0, &copy).is_ok()
+}
+
 /// Whether a host path ties a task to another node that still runs it. The volumes of any other node may be rescued.
 fn needs_host_path_elsewhere(state: &State, node: &Node, task: &Task) -> bool {
     let home = host_paths::elsewhere(state, &node.id, task)

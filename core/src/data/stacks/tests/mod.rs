@@ -485,7 +485,7 @@ fn a_deletion_leaves_the_image_of_a_deployment_that_is_on_its_way() {
 }
 
 #[test]
-fn the_mark_of_a_preview_does_not_hide_that_production_has_no_backup() {
+fn the_mark_of_a_preview_does_not_change_the_backup_of_production() {
     let mut cluster = Cluster::new();
     cluster.deploy("shop", ExpiryChange::Renew, |_| {});
     cluster.deploy("pr", PREVIEW, |spec| {
@@ -493,7 +493,8 @@ fn the_mark_of_a_preview_does_not_hide_that_production_has_no_backup() {
         let mark = format!("{BACKUP_LABEL}shop_data");
         spec.labels.insert(mark, "files".to_owned());
     });
-    assert!(backup_schedule::scheduled(&cluster.world.state).is_empty());
+    let scheduled = backup_schedule::scheduled(&cluster.world.state);
+    assert_eq!(scheduled["shop_data"].to_string(), "live");
     assert!(backup_schedule::marked(&cluster.world.state).contains_key("shop_data"));
 }
 

@@ -118,7 +118,10 @@ fn no_deletion_begins_until_the_last_backup_has_ended() {
 #[test]
 fn no_deletion_takes_a_volume_from_a_set_that_has_not_reached_it() {
     let mut cluster = Cluster::new();
-    cluster.deploy("plain", ExpiryChange::Renew, |_| {});
+    cluster.deploy("plain", ExpiryChange::Renew, |spec| {
+        let skip = "swarmlet.no-backup.plain_data".to_owned();
+        spec.labels.insert(skip, "true".to_owned());
+    });
     for (stack, expiry) in [("pr", PREVIEW), ("shop", ExpiryChange::Renew)] {
         cluster.deploy(stack, expiry, |spec| {
             let mark = format!("{BACKUP_LABEL}{stack}_data");

@@ -257,6 +257,7 @@ fn the_advice_about_a_lost_host_begins_with_the_backup() {
             Some(LastBackup {
                 restored_bytes: None,
                 database_files: None,
+                rewritten_files: None,
                 is_dump: false,
                 warnings: Vec::new(),
                 at: Timestamp(0),

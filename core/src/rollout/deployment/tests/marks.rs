@@ -83,7 +83,8 @@ fn the_mark_of_a_service_that_a_rollback_removes_stays_with_the_volume() {
 fn a_deployment_removes_a_mark_with_a_warning() {
     let (marked, plain) = (db("v1", DUMP), db("v1", &[]));
     let said = |new: &ServiceSpec| warnings(Direction::Forward, &[&marked], &[new]).concat();
-    assert!(said(&plain).starts_with("this deployment stops the scheduled backups of volume data"));
+    assert!(said(&plain).contains("of volume data, so the default applies"));
+    assert!(said(&service("db", "v1")).contains("stops the scheduled backups of volume data"));
     assert_eq!(said(&db("v2", &["files"])), "");
     let mut shop = Shop::new();
     shop.deploy(&[marked]);
