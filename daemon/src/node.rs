@@ -138,6 +138,8 @@ impl Node {
         if let Some(manager) = &manager {
             let alarm = report_lost_entries(manager.clone());
             tokio::spawn(stop.clone().run_until_cancelled_owned(alarm));
+            let alarm = report_backup_destination(manager.clone());
+            tokio::spawn(stop.clone().run_until_cancelled_owned(alarm));
             let runtime = runtime.clone();
             // The engine asks the registry, so the same mirrors, certificates and proxies apply as
             // for pulls.
@@ -287,6 +289,16 @@ async fn report_lost_entries(manager: Manager) {
     let alarm = Alarm::new(Duty::FollowLeader);
     alarm.raise(format!("the node with ID {node} has committed entries up to {index}, and a manager may have started from an old copy of its files"));
     std::future::pending::<()>().await;
+}
+
+/// Keeps an alarm raised while the manager could not continue the backups as the leader.
+async fn report_backup_destination(manager: Manager) {
+    let alarm = Alarm::new(Duty::WriteBackups);
+    let report = |failure: Option<&str>| match failure {
+        Some(reason) => alarm.raise(reason),
+        None => alarm.clear(),
+    };
+    swarmlet_manager::watch_backup_destination(manager.raft(), report).await;
 }
 
 /// Adopts or starts the balancer, with a relay if this node has a container network.

@@ -34,6 +34,7 @@ pub(crate) fn crowd(count: u32) -> State {
         prefers_start_first: false,
         has_slot_data: false,
         step_repeat: None,
+        has_default_backups: false,
         is_retained: false,
         host_paths: Vec::new(),
         restored_volumes: Vec::new(),

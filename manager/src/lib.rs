@@ -83,6 +83,7 @@ pub use manager::{Manager, ManagerConfig};
 pub use membership::BootstrapRequest;
 pub use random::NoRandomness;
 pub use recovery::NotAlone;
+pub use scheduled::watch_backup_destination;
 pub use volumes::{VolumeBackup, VolumeDone, VolumeError, VolumeMove, VolumeRestore, Volumes};
 
 use swarmlet_proto::clock;

@@ -51,6 +51,8 @@ pub enum Duty {
     EngineChains,
     /// Deleting the files that a restore or a move has replaced.
     RemoveReplaced,
+    /// Reaching the destination of backups, as a manager that may become the leader.
+    WriteBackups,
 }
 
 /// A name for programs, the failure with its consequence, and the remedy.
@@ -198,6 +200,12 @@ impl Duty {
                 "remove-replaced",
                 "cannot delete the files that a restore or a move has left, so the next restore of that volume there waits",
                 "on that node, unmount that path, or make it removable; the node then deletes the other files",
+            ],
+            Self::WriteBackups => [
+                "write-backups",
+                "cannot write to the backup destination, so backups would stop if it became the leader",
+                "give this manager the same access as the leader: the IAM role, the keys in /etc/swarmlet/swarmlet.env \
+                 (then restart the daemon), or the mounted share",
             ],
             Self::FindManagers => [
                 "ec2-managers",

@@ -82,9 +82,9 @@ pub(crate) struct ClusterUpdateArgs {
     /// Time zone of --backup-at, such as Europe/Berlin (initially UTC)
     #[arg(long, value_name = "ZONE", help_heading = "Scheduled backups")]
     pub(crate) backup_timezone: Option<String>,
-    /// Test-restore each new volume backup, as `volume verify` does
-    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", help_heading = "Scheduled backups")]
-    pub(crate) backup_verify: Option<bool>,
+    /// Test-restore every new volume backup (true), some dumps of PostgreSQL and MariaDB (auto, initially), or none (false)
+    #[arg(long, value_name = "WHEN", num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = ["true", "false", "auto"], hide_possible_values = true, help_heading = "Scheduled backups")]
+    pub(crate) backup_verify: Option<String>,
     /// Dismiss the warning about a backup set missing from the destination
     #[arg(long, help_heading = "Scheduled backups")]
     pub(crate) backup_accept_loss: bool,

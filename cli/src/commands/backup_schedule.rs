@@ -41,7 +41,8 @@ pub(crate) async fn run(command: BackupsCommand, client: &Client) -> Result<()> 
                 true => Ok(print("Backup requested.\n")?),
                 false => {
                     wait(client, Timestamp(answer.set_ms)).await?;
-                    wait_for_bases(client).await
+                    wait_for_bases(client).await?;
+                    check_protected(client).await
                 }
             }
         }
@@ -93,7 +94,8 @@ pub(crate) async fn configure(args: &ClusterUpdateArgs, client: &Client) -> Resu
         keep: args.backup_keep,
         at: args.backup_at.clone(),
         timezone: args.backup_timezone.clone(),
-        verifies: args.backup_verify,
+        verifies: args.backup_verify.as_deref().map(|when| when == "true"),
+        verifies_some: args.backup_verify.as_deref() == Some("auto"),
         accept_loss: args.backup_accept_loss,
         accept_unmounted: args.backup_accept_unmounted,
     };
@@ -126,6 +128,9 @@ pub(crate) async fn configure(args: &ClusterUpdateArgs, client: &Client) -> Resu
         eprintln!("Each new volume backup is verified with a test restore.");
     }
     warn_of_unmarked(&answer.unmarked, &answer.advice);
+    for message in &answer.unprotected {
+        eprintln!("WARNING: {message}");
+    }
     if answer.created_directory {
         eprintln!(
             "WARNING: {} did not exist, so the leader has created it: check the path.",
@@ -141,7 +146,7 @@ pub(crate) async fn configure(args: &ClusterUpdateArgs, client: &Client) -> Resu
     backup_key::tell_once(client).await;
     let wants_time = args.backup_timezone.is_some() || args.backup_at.iter().any(|it| it != "none");
     if (wants_time && schedule.at.is_none())
-        || (args.backup_verify == Some(true) && !schedule.verifies)
+        || (args.backup_verify.as_deref() == Some("true") && !schedule.verifies)
     {
         bail!(
             "the leader runs an earlier version, which ignores --backup-at, --backup-timezone and --backup-verify: upgrade \
@@ -153,10 +158,7 @@ pub(crate) async fn configure(args: &ClusterUpdateArgs, client: &Client) -> Resu
 
 fn warn_of_unmarked(names: &[String], advice: &str) {
     let advice = match advice {
-        "" => {
-            "add `x-backup: true` to the volume in the Compose file, or add the label swarmlet.backup.VOLUME=files to \
-             its service"
-        }
+        "" => "deploy a service that mounts them",
         advice => advice,
     };
     if !names.is_empty() {
@@ -168,14 +170,14 @@ fn warn_of_unmarked(names: &[String], advice: &str) {
 }
 
 /// Lets the leader look at the destination, so that the next answers count no backup that is gone.
-pub(crate) async fn check_destination(client: &Client) -> Option<BackupSchedule> {
+pub(crate) async fn check_destination(client: &Client) -> Option<v1::BackupScheduleResponse> {
     let request = v1::InspectBackupsRequest {
         check_destination: true,
     };
     let mut schedules = client.backup_schedules();
     // After a failure, the answers have the result of the last check.
     let answer = tokio::time::timeout(CHECK_DEADLINE, schedules.inspect_backups(request)).await;
-    answer.ok()?.ok()?.into_inner().schedule?.try_into().ok()
+    Some(answer.ok()?.ok()?.into_inner()).filter(|answer| answer.schedule.is_some())
 }
 
 /// The schedule, and the time by the cluster's clock. `None` also if the cluster is too old to have one.
@@ -269,6 +271,20 @@ async fn wait_for_bases(client: &Client) -> Result<()> {
         }
         tokio::time::sleep(POLL).await;
     }
+}
+
+/// Fails if the new set lacks some data, or may not restore it.
+async fn check_protected(client: &Client) -> Result<()> {
+    let request = v1::InspectBackupsRequest::default();
+    let answer =
+        repeat(async || call(client.backup_schedules().inspect_backups(request)).await).await?;
+    let Some((last, others)) = answer.unprotected.split_last() else {
+        return Ok(());
+    };
+    for message in others {
+        eprintln!("error: {message}");
+    }
+    bail!("{last}")
 }
 
 async fn warn_of_backups(client: &Client, shared: &[BackupNote], since: Timestamp) -> Result<()> {

@@ -93,9 +93,15 @@ async fn inspect(args: &VolumeInspectArgs, client: &Client) -> Result<()> {
 }
 
 async fn users(client: &Client) -> Result<VolumeUsers> {
-    let schedule = super::backup_schedule::check_destination(client).await;
+    let answer = super::backup_schedule::check_destination(client)
+        .await
+        .unwrap_or_default();
+    let schedule = answer
+        .schedule
+        .and_then(|schedule| swarmlet_core::model::BackupSchedule::try_from(schedule).ok());
     Ok(VolumeUsers {
         wal: schedule.map(|schedule| schedule.wal).unwrap_or_default(),
+        planned: answer.planned,
         services: client.services().await?,
         tasks: client.tasks("", "").await?,
         state: copies::state(client).await?,

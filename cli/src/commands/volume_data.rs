@@ -233,7 +233,11 @@ async fn changed_at(path: &Path) -> Option<SystemTime> {
 /// Names the dump or the live copy of a volume's mark, and asks a user at a terminal before tasks stop for a copy of the files.
 async fn offer_dump(args: &VolumeBackupArgs, client: &Client) -> Result<()> {
     let name = &args.volume;
-    let (setting, flags) = match mark_of(&client.services().await?, name) {
+    let method = match mark_of(&client.services().await?, name) {
+        None => default_method(name, client).await,
+        mark => mark,
+    };
+    let (setting, flags) = match method {
         Some(BackupMethod::Dump(dump)) => (
             "a dump, but this command copies its files",
             dump_flags(&dump),
@@ -263,6 +267,15 @@ async fn offer_dump(args: &VolumeBackupArgs, client: &Client) -> Result<()> {
         "not confirmed; nothing has changed"
     );
     Ok(())
+}
+
+async fn default_method(name: &str, client: &Client) -> Option<BackupMethod> {
+    let answer = super::backup_schedule::check_destination(client).await?;
+    let planned = answer
+        .planned
+        .iter()
+        .find(|planned| planned.volume == name)?;
+    BackupMethod::parse(&planned.method)
 }
 
 fn dump_flags(dump: &Dump) -> String {

@@ -17,7 +17,8 @@ pub(crate) struct BackupRow {
     location: String,
     created_at: Timestamp,
     /// `complete` or `incomplete` for a set of the leader, and `manual` for that of a command. A `base` has
-    /// expired, except for the full backups that later sets need.
+    /// expired, except for the full backups that later sets need, and a `verified` one except for a tested dump. An
+    /// `unprotected` set is complete, except for data without a safe backup. A `first` one has only new volumes.
     state: &'static str,
     cluster: bool,
     volumes: Vec<String>,
@@ -32,7 +33,10 @@ pub(crate) struct BackupRow {
 impl BackupRow {
     pub(crate) fn all(sets: &[v1::ListedBackupSet]) -> Vec<Self> {
         let mut rows = Vec::from_iter(sets.iter().cloned().map(Self::from));
-        for row in rows.iter_mut().filter(|row| !row.cluster) {
+        for row in rows
+            .iter_mut()
+            .filter(|row| !row.cluster && row.state != "first")
+        {
             let (name, mut bases) = (
                 time_name(row.created_at),
                 sets.iter().flat_map(|set| &set.bases),
@@ -51,7 +55,10 @@ impl From<v1::ListedBackupSet> for BackupRow {
             location: set.location,
             created_at: Timestamp(set.time_ms),
             state: match (set.is_scheduled, set.has_cluster && !set.lacks_volumes) {
+                (true, true) if set.has_unprotected_data => "unprotected",
                 (true, true) => "complete",
+                (true, false) if set.has_only_new_volumes => "first",
+                (true, false) if set.has_tested_dump && !set.has_cluster => "verified",
                 (true, false) => "incomplete",
                 (false, _) => "manual",
             },

@@ -104,6 +104,7 @@ pub(crate) fn service(number: u128, name: &str, replicas: u32) -> Service {
         prefers_start_first: false,
         has_slot_data: false,
         step_repeat: None,
+        has_default_backups: false,
         is_retained: false,
         host_paths: Vec::new(),
         restored_volumes: Vec::new(),

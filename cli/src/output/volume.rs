@@ -24,6 +24,8 @@ pub(crate) struct VolumeUsers {
     pub(crate) state: State,
     /// The notes about continuous backups.
     pub(crate) wal: Vec<WalStatus>,
+    /// How scheduled backups treat the volumes.
+    pub(crate) planned: Vec<swarmlet_proto::v1::PlannedBackup>,
     pub(crate) now: Timestamp,
 }
 
@@ -43,6 +45,9 @@ pub(crate) struct ShownVolume {
     other_copies: BTreeSet<String>,
     /// `None` if the cluster knows no backup of this data.
     last_backup_age_seconds: Option<u64>,
+    /// How scheduled backups store it, such as `live`; or `unprotected`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    backup_method: Option<String>,
     /// The times that its continuous backup can restore.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     restorable: Vec<RestorableRange>,
@@ -93,7 +98,9 @@ impl VolumeUsers {
         let backup = volume.last_backup.as_ref();
         let name = backup_name_among(&self.services, &volume.name);
         let wal = self.wal.iter().find(|status| status.volume == name);
+        let planned = self.planned.iter().find(|planned| planned.volume == name);
         ShownVolume {
+            backup_method: planned.map(|planned| planned.method.clone()),
             restorable: wal.map(|status| status.ranges.clone()).unwrap_or_default(),
             has_continuous_backup: wal.is_some(),
             last_backup_age_seconds: backup.map(|it| self.now.since(it.at).as_secs()),
@@ -171,7 +178,7 @@ impl Row for ShownVolume {
         "OTHER COPIES",
         "LAST BACKUP",
     ];
-    const OPTIONAL: &'static [&'static str] = &["LastBackup", "Restorable"];
+    const OPTIONAL: &'static [&'static str] = &["LastBackup", "BackupMethod", "Restorable"];
     const EXTRA_HEADERS: &'static [&'static str] = &["RESTORABLE"];
     const TITLES: &'static [(&'static str, &'static str)] = &[("Name", "VOLUME NAME")];
 
@@ -182,7 +189,10 @@ impl Row for ShownVolume {
             joined(&self.services),
             self.state.clone(),
             joined(&self.other_copies),
-            self.backup_age(),
+            match self.backup_method.as_deref() {
+                Some(method @ "unprotected") => method.to_owned(),
+                _ => self.backup_age(),
+            },
         ];
         cells.extend(Some(self.restorable()).filter(|times| !times.is_empty()));
         cells
@@ -232,6 +242,11 @@ impl fmt::Display for ShownVolume {
             .map(|range| format!("WAL:       {} to {}", range.from, range.to));
         lines
             .into_iter()
+            .chain(
+                self.backup_method
+                    .iter()
+                    .map(|method| format!("Schedule:  {method}")),
+            )
             .chain(ranges)
             .try_for_each(|text| f.write_str(&super::line(&text)))
     }
@@ -268,6 +283,7 @@ mod tests {
         edit(&mut host);
         VolumeUsers {
             wal: Vec::new(),
+            planned: Vec::new(),
             services: vec![db, dump, service(3, "web", 2)],
             tasks: vec![running],
             now: Timestamp(7_201_000),

@@ -55,6 +55,7 @@ fn volume_table(
         tasks: lists.tasks.clone(),
         state: records.clone(),
         wal,
+        planned: Vec::new(),
         now: view.now,
     };
     let services = State::restore(

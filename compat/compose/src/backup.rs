@@ -106,12 +106,21 @@ pub(crate) fn read(mount: &Listed<'_>, draft: &Draft<'_>) -> Vec<Mark> {
         return marks;
     };
     let Some(volume) = volume else {
+        let mut added = draft.container.mounts.iter();
+        let path =
+            added.rfind(|added| added.kind == MountKind::Bind && added.target == written.target);
+        if let Some(path) = path.filter(|_| !written.is_local()) {
+            match Mark::read(&field, &path.source) {
+                Some(mark) if mark.method().is_some() => {}
+                mark => return Vec::from_iter(mark),
+            }
+        }
         field.warn(match written.kind() {
             MountKind::Bind if written.is_local() => {
                 "the key has no effect: the path is uploaded with the stack and has no volume; remove the key, or add \
                  read_only: false to keep changes"
             }
-            MountKind::Bind => "the key has no effect: a host path is not backed up; remove the key, or mount a volume",
+            MountKind::Bind => "the key has no effect: a host path is not backed up; mount a volume, or write x-backup: false",
             MountKind::Tmpfs => "the key has no effect: a tmpfs is not backed up; remove the key, or mount a volume",
             // The mount has an error.
             MountKind::Volume => return marks,

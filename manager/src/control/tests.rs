@@ -137,6 +137,7 @@ fn no_credentials_are_shown() {
         prefers_start_first: false,
         has_slot_data: false,
         step_repeat: None,
+        has_default_backups: false,
         is_retained: false,
         host_paths: Vec::new(),
         restored_volumes: Vec::new(),

@@ -1,14 +1,17 @@
 //! One attempt to complete a backup set.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use swarmlet_aws::store::{Store, StoreError};
-use swarmlet_core::backup_schedule::{planned, renews_cluster};
+use swarmlet_core::backup_schedule::{planned, renews_cluster, unprotected};
 use swarmlet_core::backup_sets::writers::Writer;
 use swarmlet_core::backup_sets::{self, BackupSet, Item};
-use swarmlet_core::model::{BackupSchedule, ClusterId, GoodBackup, Location, Timestamp};
+use swarmlet_core::model::{
+    BackupMethod, BackupSchedule, ClusterId, GoodBackup, Location, Timestamp,
+};
 use swarmlet_core::state::State;
+use swarmlet_core::{first_backups, test_restores};
 
 use super::destination;
 use crate::cluster_backup;
@@ -16,8 +19,9 @@ use crate::images::ImageStore;
 use crate::raft::Raft;
 use crate::volumes::Volumes;
 
-const INCOMPLETE: &[u8] =
-    b"The backup of a marked volume has failed, and is missing in this set.\n";
+const INCOMPLETE: &[u8] = b"The backup of a volume has failed, and is missing in this set.\n";
+
+const NEW_VOLUMES: &[u8] = b"This set has only the first backups of new volumes.\n";
 
 pub(super) struct Attempt<'a> {
     pub(super) raft: &'a Raft,
@@ -67,7 +71,8 @@ impl Attempt<'_> {
                 return Ok(());
             }
             self.begin().await?;
-            outcome.failures = self.volumes(known, &earlier).await;
+            let planned = planned(&self.raft.state());
+            outcome.failures = self.volumes(planned, known, &earlier).await;
             self.close(known, outcome).await?;
         }
         let (sets, is_good) = (self.sets(&own).await?, outcome.failures.is_empty());
@@ -87,6 +92,39 @@ impl Attempt<'_> {
         self.retire(set, &sets, outcome).await
     }
 
+    /// Stores those of the `due` volumes that no set has yet: in the open set, or in a new one.
+    pub(super) async fn store_first_backups(
+        mut self,
+        mut due: BTreeMap<String, BackupMethod>,
+    ) -> Result<(), Failure> {
+        self.mount = destination::check(self.raft, &self.store).await?;
+        let own = self.schedule.destination.join(self.cluster.as_str());
+        let (earlier, state) = (self.sets(&own).await?, self.raft.state());
+        let known = earlier.iter().find(|set| set.time == self.set);
+        let is_open = self.schedule.open == Some(self.set);
+        due.retain(|name, _| first_backups::is_needed(&state, &earlier, name, self.raft.now()));
+        drop(state);
+        let is_taken = known.is_some_and(|set| !is_open || !set.is_scheduled());
+        if due.is_empty() || is_taken || !self.writer().may_write(self.set, known) {
+            return Ok(());
+        }
+        self.begin().await?;
+        if !is_open {
+            self.mark(&Item::NewVolumes, NEW_VOLUMES).await?;
+        }
+        let count = due.len();
+        let failures = self.volumes(due, known, &earlier).await;
+        if failures.len() == count && !is_open {
+            for empty in self.store.sets(&self.location()).await? {
+                self.store.delete_set(&empty).await?;
+            }
+        }
+        let first = failures.into_iter().next();
+        first.map_or(Ok(()), |(what, reason)| {
+            Err(format!("{what}: {reason}").into())
+        })
+    }
+
     /// Verifies the new set, and removes what it replaces.
     async fn retire(
         &self,
@@ -99,13 +137,23 @@ impl Attempt<'_> {
         self.writer()
             .spare_inherited(&mut sets, schedule, self.raft.now());
         let removals = |unverified: &BTreeSet<String>| {
-            backup_sets::removals(
+            let mut removals = backup_sets::removals(
                 &sets,
                 self.cluster,
                 self.set,
                 self.schedule.keep,
                 unverified,
-            )
+            );
+            for (name, time) in self
+                .raft
+                .state()
+                .backup_schedule()
+                .into_iter()
+                .flat_map(test_restores::kept)
+            {
+                backup_sets::spare(&mut removals, name, time);
+            }
+            removals
         };
         // The last backup of a missing volume may be one that has failed its verification.
         let marked = planned(&self.raft.state()).into_keys();
@@ -160,7 +208,7 @@ impl Attempt<'_> {
     }
 
     /// The sets in the cluster's folder. Those of another writer do not count as scheduled.
-    async fn sets(&self, folder: &Location) -> Result<Vec<BackupSet>, StoreError> {
+    pub(super) async fn sets(&self, folder: &Location) -> Result<Vec<BackupSet>, StoreError> {
         let mut sets = self.store.sets(folder).await?;
         self.writer().disown_foreign(&mut sets);
         Ok(sets)
@@ -197,6 +245,16 @@ impl Attempt<'_> {
         let state = self.raft.linearizable().await?;
         if !outcome.failures.is_empty() {
             self.mark(&Item::Incomplete, INCOMPLETE).await?;
+        }
+        let unprotected = unprotected(&state).into_iter();
+        let unprotected = Vec::from_iter(unprotected.map(|data| data.name + "\n")).concat();
+        if !unprotected.is_empty() {
+            self.mark(&Item::Unprotected, unprotected.as_bytes())
+                .await?;
+        } else if has(&Item::Unprotected) {
+            self.store
+                .delete(&self.place_of(&Item::Unprotected))
+                .await?;
         }
         if !has(&Item::Cluster) || (outcome.failures.is_empty() && renews_cluster(&state, self.set))
         {

@@ -1,8 +1,10 @@
 //! Makes scheduled backups while this manager leads. [`swarmlet_core::backup_schedule`] has the design.
 
 mod attempt;
+mod between_sets;
 mod destination;
 pub(crate) mod latest_state;
+mod readiness;
 mod record;
 mod removal;
 mod service;
@@ -12,7 +14,7 @@ mod writers;
 use std::time::Duration;
 
 use swarmlet_aws::store::Store;
-use swarmlet_core::backup_schedule::{Due, due, marked};
+use swarmlet_core::backup_schedule::{Due, due, marked, planned};
 use swarmlet_core::model::{BackupSchedule, OperationKind, Timestamp};
 use swarmlet_core::state::State;
 use swarmlet_proto::beat;
@@ -27,6 +29,7 @@ use crate::raft::Raft;
 use crate::volumes::Volumes;
 use attempt::{Attempt, Outcome};
 pub(crate) use destination::{CheckRequests, DestinationChecks};
+pub use readiness::watch_backup_destination;
 use record::change;
 pub(crate) use service::ScheduleService;
 
@@ -46,6 +49,12 @@ pub(crate) async fn run(
     mut requests: CheckRequests,
     stop: CancellationToken,
 ) {
+    let between_sets = between_sets::BetweenSets {
+        raft: &raft,
+        volumes: &volumes,
+        images: &images,
+        sets: requests.sets.clone(),
+    };
     let work = async {
         // The time and the schema of the last check as the leader. An upgrade learns the mount as soon as it may.
         let mut checked: Option<(Instant, Option<u32>)> = None;
@@ -86,7 +95,10 @@ pub(crate) async fn run(
             }
         }
     };
-    stop.run_until_cancelled(work).await;
+    tokio::select! {
+        _ = stop.run_until_cancelled(work) => {}
+        () = Box::pin(between_sets.run()) => {}
+    }
 }
 
 /// Checks the destination between attempts. A check that hangs ends when there is something else to do.
@@ -122,7 +134,10 @@ async fn begin(raft: &Raft) -> Result<(), Status> {
     let begin = |mut schedule: Option<BackupSchedule>| {
         if let Some(schedule) = &mut schedule {
             schedule.begin(raft.now());
-            let marked = marked(&raft.state());
+            let (marked, planned) = (marked(&raft.state()), planned(&raft.state()));
+            schedule
+                .test_restores
+                .retain(|test| planned.contains_key(&test.volume));
             schedule
                 .shared_volumes
                 .retain(|note| marked.contains_key(&note.volume));

@@ -1,14 +1,16 @@
 //! The service `BackupSchedules`, answered by the leader.
 
+use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use swarmlet_aws::store::{Store, StoreError};
-use swarmlet_core::backup_schedule::{self, Observation, Settings};
+use swarmlet_core::backup_schedule::{self, Observation, Settings, Unprotected, Verification};
 use swarmlet_core::backup_sets::{BackupSet, Item, is_being_read, time_name};
-use swarmlet_core::model::{BackupSchedule, Location, Timestamp};
+use swarmlet_core::model::{BackupMethod, BackupSchedule, Dump, Location, Timestamp};
+use swarmlet_core::operations::members::backup_record;
 use swarmlet_core::schema::{self, Asked, FEATURES};
 use swarmlet_core::state::State;
 use swarmlet_proto::v1;
@@ -57,7 +59,9 @@ impl BackupSchedules for ScheduleService {
             keep: request.keep,
             at: request.at,
             timezone: request.timezone,
-            verifies: request.verifies,
+            verification: request
+                .verifies
+                .map(|always| verification(&state, always, request.verifies_some)),
         };
         let now = self.0.now();
         let configured = |known: Option<BackupSchedule>, settings: &Settings| {
@@ -206,7 +210,7 @@ impl BackupSchedules for ScheduleService {
         };
         let store = Store::from_environment().impatient();
         let sets = within_deadline(&place, store.sets(&place)).await?;
-        let sets = sets.iter().map(listed).collect();
+        let sets = sets.iter().map(|set| listed(&state, set)).collect();
         Ok(Response::new(v1::ListBackupsResponse { sets }))
     }
 }
@@ -256,22 +260,53 @@ impl ScheduleService {
 
     fn shown(&self) -> Response<v1::BackupScheduleResponse> {
         let state = self.0.state();
-        let marked = backup_schedule::scheduled(&state);
-        let names = state.volumes().map(|volume| volume.name.clone());
-        let mut unmarked = Vec::from_iter(names.filter(|name| !marked.contains_key(name)));
-        unmarked.retain(|name| !backup_schedule::is_skipped(&state, name));
-        let names = Vec::from_iter(unmarked.iter().map(String::as_str));
+        let names = backup_schedule::left_out(&state);
+        let unprotected = backup_schedule::unprotected(&state);
         Response::new(v1::BackupScheduleResponse {
             schedule: state.backup_schedule().map(Into::into),
             now_ms: self.0.now().0,
             advice: backup_schedule::mark_advice(&state, &names),
             marked: backup_schedule::planned(&state).into_keys().collect(),
-            unmarked,
+            unmarked: names.into_iter().map(str::to_owned).collect(),
+            planned: planned_backups(&state, &unprotected),
+            unprotected: unprotected
+                .iter()
+                .map(|data| format!("{}: {}", data.text, data.remedy))
+                .collect(),
             created_directory: false,
             without_base: swarmlet_core::wal::without_base(&state),
             is_retention_paused: is_being_read(&state, self.0.now()),
         })
     }
+}
+
+/// Managers of an earlier release have no default test restores, and could not store that they are off.
+fn verification(state: &State, always: bool, some: bool) -> Verification {
+    if always {
+        Verification::Always
+    } else if some || !backup_schedule::knows_defaults(state) {
+        Verification::Auto
+    } else {
+        Verification::Never
+    }
+}
+
+/// A user's dump command may contain a password, so it is left out.
+fn planned_backups(state: &State, unprotected: &[Unprotected]) -> Vec<v1::PlannedBackup> {
+    let word = |method: BackupMethod| match method {
+        BackupMethod::Dump(dump) if !Dump::is_pair(&dump.command) => "dump".to_owned(),
+        method => method.to_string(),
+    };
+    let planned = backup_schedule::planned(state).into_iter();
+    let mut methods = BTreeMap::from_iter(planned.map(|(name, method)| (name, word(method))));
+    let volumes = unprotected
+        .iter()
+        .filter(|data| backup_record(state, &data.name).is_some());
+    methods.extend(volumes.map(|data| (data.name.clone(), "unprotected".to_owned())));
+    let methods = methods.into_iter();
+    methods
+        .map(|(volume, method)| v1::PlannedBackup { volume, method })
+        .collect()
 }
 
 /// Uses the permissions that backups, restores and the removal of sets need.
@@ -316,8 +351,14 @@ pub(super) fn absolute_location(text: &str) -> Result<Location, Status> {
     Ok(place)
 }
 
-fn listed(set: &BackupSet) -> v1::ListedBackupSet {
+fn listed(state: &State, set: &BackupSet) -> v1::ListedBackupSet {
+    let schedule = state.backup_schedule().into_iter();
+    let mut tests = schedule.flat_map(|schedule| &schedule.test_restores);
     v1::ListedBackupSet {
+        has_unprotected_data: set.items.contains_key(&Item::Unprotected),
+        has_only_new_volumes: set.items.contains_key(&Item::NewVolumes),
+        has_tested_dump: tests
+            .any(|test| test.passed_set == Some(set.time) && set.has_volume(&test.volume)),
         location: set.location.to_string(),
         time_ms: set.time.0,
         is_scheduled: set.is_scheduled(),

@@ -5,18 +5,20 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use swarmlet_core::backup_schedule::{planned, precedes_dump};
+use swarmlet_core::backup_schedule::{default_advice, planned, precedes_dump};
 use swarmlet_core::backup_sets::{BackupSet, Item, sibling_set};
-use swarmlet_core::model::{BackupMethod, Node};
+use swarmlet_core::model::{BackupMethod, BackupSchedule, Node, NodeId};
 use swarmlet_core::operations::companions;
 use swarmlet_core::operations::live::{is_mounted, live_node, plan_live_backup};
 use swarmlet_core::operations::members::{MemberVolumes, dump_source};
 use swarmlet_core::state::State;
+use swarmlet_core::test_restores::{self, TestStep, TestSubject};
 use swarmlet_core::wal;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
 use super::attempt::{Attempt, Failure};
+use super::record::change;
 use crate::cluster_backup;
 use crate::volumes::{ScheduledSet, VolumeBackup, VolumeError, VolumeRestore, open_stored};
 
@@ -34,14 +36,15 @@ const REHEARSAL_LIMIT: Duration = Duration::from_secs(3600);
 const DUMPS_AT_ONCE: usize = 4;
 
 impl Attempt<'_> {
-    /// Stores the marked volumes that the set lacks, and returns the failures.
+    /// Stores those of the `planned` volumes that the set lacks, and returns the failures.
     pub(super) async fn volumes(
         &self,
+        planned: BTreeMap<String, BackupMethod>,
         known: Option<&BackupSet>,
         earlier: &[BackupSet],
     ) -> Vec<(String, String)> {
         let is_stored = |name: &str| known.is_some_and(|set| set.has_volume(name));
-        let (mut dumps, copies): (Vec<_>, Vec<_>) = planned(&self.raft.state())
+        let (mut dumps, copies): (Vec<_>, Vec<_>) = planned
             .into_iter()
             .partition(|(_, method)| matches!(method, BackupMethod::Dump(_)));
         dumps.retain(|(name, _)| !is_stored(name));
@@ -57,7 +60,8 @@ impl Attempt<'_> {
                 .volume(&name, method, turn, known, earlier)
                 .await
                 .err()?;
-            Some((format!("volume {name}"), error.to_string()))
+            let advice = default_advice(&self.raft.state(), &name).unwrap_or_default();
+            Some((format!("volume {name}"), format!("{error}{advice}")))
         };
         let mut failures = join_all(dumps.into_iter().map(one)).await;
         let (has_new_dump, state) = (failures.contains(&None), self.raft.state());
@@ -123,13 +127,20 @@ impl Attempt<'_> {
                 }
             }
         }
-        let request = VolumeBackup {
+        let mut request = VolumeBackup {
             dump,
             is_live,
             stall: VolumeBackup::STALL.min(self.schedule.interval),
             ..VolumeBackup::of(name)
         };
         let _turn = turn.acquire().await?;
+        // A database that had no task when the set began must not be stopped now.
+        if request.dump.is_none()
+            && !is_live
+            && let Some(BackupMethod::Dump(dump)) = planned(&self.raft.state()).remove(name)
+        {
+            request.dump = Some(dump);
+        }
         let set = ScheduledSet {
             store: &self.store,
             location: self.location(),
@@ -153,7 +164,7 @@ impl Attempt<'_> {
 
     /// Rehearses the restore of each volume of a set, and returns the failures by volume.
     pub(super) async fn verify(&self, set: &BackupSet) -> Vec<(String, String)> {
-        let mut failures = Vec::new();
+        let (mut failures, subjects) = (Vec::new(), test_restores::subjects(&self.raft.state()));
         for item in set.items.keys() {
             let Some(name) = item.volume() else { continue };
             let request = VolumeRestore {
@@ -171,7 +182,15 @@ impl Attempt<'_> {
                 }
                 Ok(done)
             };
-            match self.limited(REHEARSAL_LIMIT, rehearsal).await {
+            let result = self.limited(REHEARSAL_LIMIT, rehearsal).await;
+            if let Some(subject) = subjects.iter().find(|subject| subject.volume == name) {
+                let reason = result.as_ref().err().map(ToString::to_string);
+                let step = reason
+                    .as_deref()
+                    .map_or(TestStep::Passed(set.time), TestStep::Failed);
+                note_test(self, subject, step).await;
+            }
+            match result {
                 Ok(done) => tracing::info!("{}", done.summary),
                 Err(error) => {
                     self.retire_base(set, name).await;
@@ -183,6 +202,25 @@ impl Attempt<'_> {
             }
         }
         failures
+    }
+
+    /// Loads the set's dump of a volume on a node, for a default test restore.
+    pub(super) async fn test_dump(&self, name: &str, node: &NodeId) -> Result<(), VolumeError> {
+        let request = VolumeRestore {
+            node: Some(node.to_string()),
+            is_rehearsal: true,
+            is_automatic: true,
+            ..VolumeRestore::of(name)
+        };
+        let key = cluster_backup::key(&self.raft.state())?;
+        let place = self.place_of(&Item::Volume(name.to_owned()));
+        let rehearsal = async {
+            let opened = open_stored(&self.store, &place, &key).await?;
+            self.volumes.restore_opened(&request, opened).await
+        };
+        let done = self.limited(VOLUME_LIMIT, rehearsal).await?;
+        tracing::info!("{}", done.summary);
+        Ok(())
     }
 
     /// Makes the next backup of a volume a full one, because its base may be damaged.
@@ -201,9 +239,25 @@ impl Attempt<'_> {
         &self,
         limit: Duration,
         work: impl Future<Output = Result<T, VolumeError>>,
-    ) -> Result<T, Failure> {
+    ) -> Result<T, VolumeError> {
         let limit = limit.max(self.schedule.interval);
-        let late = |_| format!("it timed out after {} h", limit.as_secs() / 3600);
-        Ok(timeout(limit, Box::pin(work)).await.map_err(late)??)
+        let late =
+            |_| VolumeError::Failed(format!("it timed out after {} h", limit.as_secs() / 3600));
+        timeout(limit, Box::pin(work)).await.map_err(late)?
+    }
+}
+
+/// Records a step of a test restore. Without the record, the test is repeated.
+pub(super) async fn note_test(attempt: &Attempt<'_>, subject: &TestSubject, step: TestStep<'_>) {
+    let note = |mut known: Option<BackupSchedule>| {
+        let is_same =
+            |known: &&mut BackupSchedule| known.destination == attempt.schedule.destination;
+        if let Some(known) = known.as_mut().filter(is_same) {
+            test_restores::note(known, subject, step, attempt.raft.now());
+        }
+        Ok(known)
+    };
+    if let Err(status) = change(attempt.raft, note).await {
+        tracing::warn!(reason = status.message(), "cannot record a test restore");
     }
 }

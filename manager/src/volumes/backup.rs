@@ -75,6 +75,7 @@ pub(super) struct Copied<W: Write> {
     pub(super) done: VolumeDone,
     pub(super) restored_bytes: Option<u64>,
     pub(super) database_files: Option<String>,
+    pub(super) rewritten_files: Option<String>,
 }
 
 /// Where and how a dump is made.
@@ -151,6 +152,7 @@ impl Volumes {
                     done,
                     restored_bytes: None,
                     database_files: None,
+                    rewritten_files: None,
                 }
             }
             None if request.is_live => {
@@ -179,6 +181,7 @@ impl Volumes {
                 is_dump: request.dump.is_some(),
                 restored_bytes: copied.restored_bytes,
                 database_files: copied.database_files,
+                rewritten_files: copied.rewritten_files,
                 ..LastBackup::default()
             },
         };
@@ -292,6 +295,7 @@ impl Volumes {
             },
             restored_bytes: copy.length.filter(|_| is_upgraded),
             database_files: None,
+            rewritten_files: None,
         })
     }
 

@@ -3,7 +3,7 @@
 use std::io::Write;
 
 use swarmlet_archive::sealed::{self, Header, Key};
-use swarmlet_core::backup_schedule::marked;
+use swarmlet_core::backup_schedule::{knows_defaults, marked};
 use swarmlet_core::backup_sets::{Item, choose_base, is_worth_difference, time_name};
 use swarmlet_core::model::{BackupMethod, NodeId, Volume};
 use swarmlet_core::operations::live::plan_live_backup;
@@ -43,8 +43,9 @@ impl Volumes {
             found,
             base,
         } = self.survey(state, request, home, key, set).await?;
-        // With the mark, a database that appears later must not end the backups of all other files.
+        // With the mark or in a set, a database that appears later must not end the backups of all other files.
         if let Some(files) = found.live.as_ref().and_then(|live| live.databases.as_ref())
+            && set.is_none()
             && marked(state).get(name) != Some(&BackupMethod::Live)
         {
             return Err(failed(format_args!(
@@ -106,6 +107,11 @@ impl Volumes {
             },
             restored_bytes: packed.length,
             database_files: live.databases.as_deref().map(short),
+            rewritten_files: live
+                .rewritten
+                .as_deref()
+                .filter(|_| knows_defaults(state))
+                .map(short),
         })
     }
 

@@ -10,6 +10,7 @@ use swarmlet_core::operations::remains::{LoadSizes, VolumeSize};
 use swarmlet_core::operations::running_user;
 use swarmlet_core::schema;
 use swarmlet_core::state::State;
+use swarmlet_core::test_restores::is_inconclusive;
 use swarmlet_proto::v1::volume_request::Kind;
 use swarmlet_proto::v1::{self, VolumeListener};
 use tokio::time::{Instant, sleep, timeout};
@@ -333,6 +334,9 @@ impl Volumes {
         }
         let said = self.last_output(operation).await.unwrap_or_default();
         let advice = loader::advice(&self.raft.state(), operation, &loading.service);
+        if is_inconclusive(&self.raft.state(), operation, &loading.service) {
+            return VolumeError::Unsuitable(format!("{error}{said}"));
+        }
         failed(format_args!(
             "{error}{said}. The volume is unchanged: {advice}"
         ))

@@ -95,6 +95,9 @@ pub enum VolumeError {
         /// The part of it that lists the objects.
         report: String,
     },
+    /// The cause is not the backup: the node lacks disk space, or cannot run a default test restore.
+    #[error("{0}")]
+    Unsuitable(String),
     /// Any other reason.
     #[error("{0}")]
     Failed(String),

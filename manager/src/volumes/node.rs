@@ -65,7 +65,7 @@ impl NodeLink {
     pub(super) fn check_room(&self, staged: &v1::VolumeReply, bytes: u64) -> Result<()> {
         match has_room(staged, bytes) {
             true => Ok(()),
-            false => Err(failed(format_args!(
+            false => Err(VolumeError::Unsuitable(format!(
                 "{} has {} free, but needs {} for the data and a reserve: free some space, or choose another node",
                 self.hostname,
                 size(staged.free_bytes),

@@ -77,9 +77,13 @@ impl Opened {
 /// Whether a backup is a dump that no service of the state can load without a user.
 pub(crate) fn lacks_load(state: &State, header: &Header) -> bool {
     if let Some(members) = MemberVolumes::of(state, &header.name) {
-        let load = members
-            .dump()
-            .and_then(|dump| header.labels.get(LOAD).cloned().or(dump.load));
+        let load = MemberVolumes::emptied_with(state, &header.name).and_then(|_| {
+            header
+                .labels
+                .get(LOAD)
+                .cloned()
+                .or_else(|| members.dump()?.load)
+        });
         return header.kind != sealed::Kind::Dump || load.as_deref() != Some(Dump::POSTGRES);
     }
     let dumped_by = header.labels.get(SERVICE).map(String::as_str);

@@ -58,7 +58,7 @@ pub struct VolumeRestore {
     pub skips_safety_dump: bool,
     /// Whether a restore of files deletes the present ones, instead of keeping them.
     pub allows_data_loss: bool,
-    /// Whether a restored cluster asks for it, and no user.
+    /// Whether a restored cluster or a default test restore asks for it, and no user.
     pub is_automatic: bool,
     /// Whether existing data may be replaced.
     pub replace: bool,
@@ -347,7 +347,10 @@ impl Volumes {
         let (origin, began) = (opened.origin(), Instant::now());
         let state = &*self.current().await;
         let target = request.node.as_deref().map(|it| named_node(state, it));
-        let plan = plan_verify(state, &request.name, target.transpose()?)?;
+        let mut plan = plan_verify(state, &request.name, target.transpose()?)?;
+        if request.is_automatic {
+            plan.volumes = vec![format!("{}{}", request.name, Operation::DEFAULT_TEST)];
+        }
         let operation = new_operation(plan, request.max_stop)?;
         let method = Method::plan(state, request, &opened, &operation)?;
         let mut node = self.connect(&planned(operation.target.as_ref())?).await?;

@@ -127,7 +127,11 @@ impl Volumes {
                 Err(VolumeError::Unconfirmed(question)) => Kind::Question(question),
                 Err(VolumeError::Undecided(sets)) => Kind::Choices(v1::VolumeChoices { sets }),
                 Err(VolumeError::Linked(path)) => Kind::Linked(path),
-                Err(VolumeError::Failed(reason) | VolumeError::SecondaryObjects { reason, .. }) => {
+                Err(
+                    VolumeError::Failed(reason)
+                    | VolumeError::Unsuitable(reason)
+                    | VolumeError::SecondaryObjects { reason, .. },
+                ) => {
                     tracing::warn!(reason, "an operation on a volume has failed");
                     return client.fail(reason).await;
                 }
@@ -332,7 +336,9 @@ async fn restore_stored(
                     "{question} Later writes are missing, because {why}."
                 )))
             }
-            (Err(VolumeError::Failed(error)), why) if !why.is_empty() => {
+            (Err(VolumeError::Failed(error) | VolumeError::Unsuitable(error)), why)
+                if !why.is_empty() =>
+            {
                 Err(failed(format_args!("{why}; {error}")))
             }
             (Err(error), _) => Err(error),

@@ -2,7 +2,7 @@
 
 use swarmlet_core::model::{
     BackupFailure, BackupSchedule, BackupTime, DestinationState, GoodBackup, LatestState, Location,
-    LostSet, MissingBackup, RestorableRange, WalCursor, WalProblem, WalStatus,
+    LostSet, MissingBackup, RestorableRange, TestRestore, WalCursor, WalProblem, WalStatus,
 };
 
 use super::field::{self, Field, nested, record};
@@ -10,8 +10,12 @@ use crate::v1;
 
 record!(BackupSchedule {
     version, destination, keep, last_good, last_failure, failures, at, verifies, observed, shared_volumes, wal,
-    latest_state;
+    latest_state, skips_test_restores, test_restores;
     interval = interval_ns, since = since_ms, requested = requested_ms, open = open_ms
+});
+record!(TestRestore {
+    volume, images, failure, postponed;
+    at = at_ms, data = data_ms, passed_set = passed_set_ms, pending_set = pending_set_ms
 });
 record!(GoodBackup { bytes, volumes; set = set_ms, at = at_ms });
 record!(BackupFailure { reason; set = set_ms, at = at_ms });
@@ -37,6 +41,7 @@ record!(WalProblem { reason; at = at_ms });
 nested!(
     LatestState,
     RestorableRange,
+    TestRestore,
     WalCursor,
     WalProblem,
     WalStatus

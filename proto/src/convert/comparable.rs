@@ -182,6 +182,12 @@ const LATER: &[(u32, &Path)] = &[
     (5, &[500, 451, 631]),
     // backup_schedule.wal
     (6, &[160, 700]),
+    // services.has_default_backups, backup_schedule.skips_test_restores and test_restores, and `rewritten_files` of backups
+    (7, &[4, 1160]),
+    (7, &[160, 1160]),
+    (7, &[160, 1161]),
+    (7, &[160, 630, 3, 1160]),
+    (7, &[500, 451, 1160]),
     // tasks.networks.mtu
     (2, &[5, 400, 6]),
     // nodes.problems.impaired

@@ -48,7 +48,7 @@ impl Field<v1::FormerPorts> for Vec<PortSpec> {
 record!(Service {
     id, version, spec, spec_version, removing, previous_spec, update_status, rebalance, addresses, waiting,
     runs, scaling, gate, former_ports, prefers_start_first, failed_requests, is_retained, restored_volumes,
-    stack_rollback_version, primary, restarts, has_slot_data, host_paths, step_repeat;
+    stack_rollback_version, primary, restarts, has_slot_data, host_paths, step_repeat, has_default_backups;
     created_at = created_at_ms, updated_at = updated_at_ms
 });
 record!(ServiceRestarts {

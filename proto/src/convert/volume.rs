@@ -14,7 +14,7 @@ record!(Volume {
     filled_at = filled_at_ms
 });
 record!(IncompleteData { is_partly_loaded, safety_dump; since = since_ms });
-record!(LastBackup { location, bytes, is_dump, shrunk_from, warnings, restored_bytes, database_files; at = at_ms });
+record!(LastBackup { location, bytes, is_dump, shrunk_from, warnings, restored_bytes, database_files, rewritten_files; at = at_ms });
 record!(BackupNote { volume, backup; data = data_ms });
 record!(ReportedVolume {
     name,

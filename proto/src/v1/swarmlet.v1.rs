@@ -3007,6 +3007,8 @@ pub struct Service {
     pub has_slot_data: bool,
     #[prost(enumeration = "StepRepeat", optional, tag = "1150")]
     pub step_repeat: ::core::option::Option<i32>,
+    #[prost(bool, tag = "1160")]
+    pub has_default_backups: bool,
     #[prost(message, optional, tag = "520")]
     pub failed_requests: ::core::option::Option<FailedRequests>,
     #[prost(bool, tag = "590")]
@@ -3789,6 +3791,8 @@ pub struct LastBackup {
     pub restored_bytes: ::core::option::Option<u64>,
     #[prost(string, optional, tag = "631")]
     pub database_files: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(string, optional, tag = "1160")]
+    pub rewritten_files: ::core::option::Option<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct BackupNote {
@@ -5400,6 +5404,29 @@ pub struct BackupSchedule {
     pub wal: ::prost::alloc::vec::Vec<WalStatus>,
     #[prost(message, optional, tag = "1150")]
     pub latest_state: ::core::option::Option<LatestState>,
+    #[prost(bool, tag = "1160")]
+    pub skips_test_restores: bool,
+    #[prost(message, repeated, tag = "1161")]
+    pub test_restores: ::prost::alloc::vec::Vec<TestRestore>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TestRestore {
+    #[prost(string, tag = "1")]
+    pub volume: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub at_ms: u64,
+    #[prost(string, tag = "3")]
+    pub images: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "4")]
+    pub data_ms: u64,
+    #[prost(string, optional, tag = "5")]
+    pub failure: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(uint64, optional, tag = "6")]
+    pub passed_set_ms: ::core::option::Option<u64>,
+    #[prost(uint64, optional, tag = "7")]
+    pub pending_set_ms: ::core::option::Option<u64>,
+    #[prost(string, optional, tag = "8")]
+    pub postponed: ::core::option::Option<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LatestState {
@@ -5564,6 +5591,9 @@ pub struct ConfigureBackupsRequest {
     pub timezone: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(bool, optional, tag = "482")]
     pub verifies: ::core::option::Option<bool>,
+    /// With `verifies` false: the default test restores are on.
+    #[prost(bool, tag = "1160")]
+    pub verifies_some: bool,
     #[prost(bool, tag = "483")]
     pub accept_loss: bool,
     #[prost(bool, tag = "484")]
@@ -5602,6 +5632,20 @@ pub struct BackupScheduleResponse {
         ::prost::alloc::string::String,
         bool,
     >,
+    /// A message for each volume or host path without a safe backup.
+    #[prost(string, repeated, tag = "1160")]
+    pub unprotected: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(message, repeated, tag = "1161")]
+    pub planned: ::prost::alloc::vec::Vec<PlannedBackup>,
+}
+/// How scheduled backups treat a volume.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PlannedBackup {
+    #[prost(string, tag = "1")]
+    pub volume: ::prost::alloc::string::String,
+    /// `live`, `files`, `postgres`, `mariadb`, `dump` for a user's command, or `unprotected`.
+    #[prost(string, tag = "2")]
+    pub method: ::prost::alloc::string::String,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RequestBackupRequest {}
@@ -5649,6 +5693,15 @@ pub struct ListedBackupSet {
     /// The volumes whose base is gone.
     #[prost(string, repeated, tag = "631")]
     pub without_base: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Whether some data had no safe backup.
+    #[prost(bool, tag = "1160")]
+    pub has_unprotected_data: bool,
+    /// Whether it has only the first backups of new volumes.
+    #[prost(bool, tag = "1161")]
+    pub has_only_new_volumes: bool,
+    /// Whether it has the last dump of a volume that has passed its test restore.
+    #[prost(bool, tag = "1162")]
+    pub has_tested_dump: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TryBucketRequest {}
@@ -7204,6 +7257,8 @@ pub struct LiveFiles {
     pub restless: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(string, optional, tag = "5")]
     pub databases: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(string, optional, tag = "1160")]
+    pub rewritten: ::core::option::Option<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct VolumeTidy {

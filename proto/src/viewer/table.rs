@@ -30,7 +30,7 @@ pub(super) static MESSAGES: &[&[(u32, Rule)]] = &[
     &[(1, Message(24)), (11, Shown), (12, Shown), (13, Message(99))], // Placement
     &[(1, Hidden), (2, Shown), (3, Hidden)], // Constraint
     &[(1, Shown), (2, Hidden)], // Attachment
-    &[(1, Shown), (2, Hidden), (3, Hidden), (4, Hidden), (5, Labels), (6, Message(27)), (9, Message(31)), (12, Message(36)), (30, Message(41)), (230, Message(154)), (300, Message(30)), (340, Message(99)), (450, Message(35)), (451, Message(35)), (550, Message(28))], // ContainerSpec
+    &[(1, Shown), (2, Hidden), (3, Hidden), (4, Hidden), (5, Labels), (6, Message(27)), (9, Message(31)), (12, Message(36)), (30, Message(41)), (230, Message(156)), (300, Message(30)), (340, Message(99)), (450, Message(35)), (451, Message(35)), (550, Message(28))], // ContainerSpec
     &[(1, Hidden), (2, Hidden), (3, Hidden), (4, Hidden), (5, Shown), (6, Shown), (190, Hidden), (480, Hidden)], // ContainerSettings
     &[(1, Hidden), (2, Hidden), (3, Hidden), (8, Hidden), (11, Message(29))], // EngineOptions
     &[(1, Shown), (2, Shown), (3, Shown), (4, Shown), (5, Shown), (6, Shown), (7, Shown), (8, Hidden), (9, Hidden), (10, Hidden), (11, Hidden), (20, Shown)], // EngineSettings
@@ -50,7 +50,7 @@ pub(super) static MESSAGES: &[&[(u32, Rule)]] = &[
     &[(1, Shown)], // Tcp
     &[(1, Shown), (2, Shown), (3, Shown), (4, Shown), (5, Shown)], // CheckTiming
     &[(1, Shown), (2, Message(46))], // ListServicesResponse
-    &[(1, Shown), (2, Shown), (3, Shown), (4, Shown), (5, Message(0)), (6, Shown), (7, Shown), (8, Message(0)), (9, Message(60)), (25, Message(58)), (340, Message(65)), (400, Message(47)), (401, Shown), (440, Message(49)), (441, Message(51)), (442, Shown), (520, Message(52)), (590, Shown), (591, Message(48)), (592, Shown), (600, Message(7)), (800, Message(59)), (1100, Shown), (1150, Shown)], // Service
+    &[(1, Shown), (2, Shown), (3, Shown), (4, Shown), (5, Message(0)), (6, Shown), (7, Shown), (8, Message(0)), (9, Message(60)), (25, Message(58)), (340, Message(65)), (400, Message(47)), (401, Shown), (440, Message(49)), (441, Message(51)), (442, Shown), (520, Message(52)), (590, Shown), (591, Message(48)), (592, Shown), (600, Message(7)), (800, Message(59)), (1100, Shown), (1150, Shown), (1160, Shown)], // Service
     &[(1, Shown), (2, Shown)], // ServiceAddress
     &[(1, Shown), (2, Shown), (3, Shown)], // RestoredVolume
     &[(1, Shown), (2, Message(50)), (3, Shown), (4, Shown)], // Gate
@@ -141,55 +141,57 @@ pub(super) static MESSAGES: &[&[(u32, Rule)]] = &[
     &[(1, Shown), (2, Shown), (3, Shown), (4, Shown)], // VolumeStamp
     &[(1, Shown), (2, Shown), (3, Shown), (4, Prose)], // VolumeRemoval
     &[(1, Shown), (2, Shown), (3, Shown), (4, Shown), (5, Shown), (6, Shown), (7, Shown), (8, Shown), (9, Shown), (10, Shown), (11, Shown), (12, Prose), (13, Shown), (180, Shown), (450, Shown), (451, Shown), (490, Shown)], // Operation
-    &[(1, Message(138)), (2, Shown), (3, Shown), (4, Shown), (630, Shown), (660, Shown)], // BackupScheduleResponse
-    &[(1, Shown), (2, Shown), (3, Shown), (4, Shown), (5, Shown), (6, Shown), (7, Shown), (8, Message(148)), (9, Message(149)), (10, Shown), (480, Message(147)), (481, Shown), (482, Message(140)), (630, Message(143)), (700, Message(144)), (1150, Message(139))], // BackupSchedule
+    &[(1, Message(140)), (2, Shown), (3, Shown), (4, Shown), (630, Shown), (660, Shown), (1161, Message(138))], // BackupScheduleResponse
+    &[(1, Shown), (2, Shown)], // PlannedBackup
+    &[(1, Shown), (2, Shown), (4, Shown), (5, Prose), (6, Shown), (7, Shown), (8, Prose)], // TestRestore
+    &[(1, Shown), (2, Shown), (3, Shown), (4, Shown), (5, Shown), (6, Shown), (7, Shown), (8, Message(150)), (9, Message(151)), (10, Shown), (480, Message(149)), (481, Shown), (482, Message(142)), (630, Message(145)), (700, Message(146)), (1150, Message(141)), (1160, Shown), (1161, Message(139))], // BackupSchedule
     &[(1, Shown), (2, Prose), (3, Prose)], // LatestState
-    &[(2, Message(141)), (3, Message(141)), (4, Message(142)), (630, Shown), (1180, Shown)], // DestinationState
+    &[(2, Message(143)), (3, Message(143)), (4, Message(144)), (630, Shown), (1180, Shown)], // DestinationState
     &[(1, Shown), (2, Shown), (3, Shown), (4, Hidden), (5, Shown)], // LostSet
     &[(1, Shown), (2, Message(131))], // MissingBackup
     &[(1, Shown), (2, Shown), (3, Message(131))], // BackupNote
-    &[(1, Shown), (3, Shown), (4, Message(145)), (5, Shown), (6, Message(146)), (7, Message(146)), (8, Message(146)), (9, Shown), (10, Message(146)), (11, Message(19))], // WalStatus
+    &[(1, Shown), (3, Shown), (4, Message(147)), (5, Shown), (6, Message(148)), (7, Message(148)), (8, Message(148)), (9, Shown), (10, Message(148)), (11, Message(19))], // WalStatus
     &[(1, Shown), (2, Shown)], // RestorableRange
     &[(1, Shown), (2, Prose)], // WalProblem
     &[(1, Shown), (2, Shown), (3, Shown)], // BackupTime
     &[(1, Shown), (2, Shown), (3, Shown), (4, Shown)], // GoodBackup
     &[(1, Shown), (2, Shown), (3, Prose)], // BackupFailure
-    &[(1, Message(151)), (2, Prose), (470, Values(&Prose))], // ImageList
-    &[(1, Message(152)), (2, Shown), (3, Shown), (4, Shown), (5, Shown), (6, Shown)], // ListedImage
-    &[(1, Shown), (2, Message(154)), (3, Shown), (4, Shown), (5, Shown), (6, Message(153))], // StoredImage
+    &[(1, Message(153)), (2, Prose), (470, Values(&Prose))], // ImageList
+    &[(1, Message(154)), (2, Shown), (3, Shown), (4, Shown), (5, Shown), (6, Shown)], // ListedImage
+    &[(1, Shown), (2, Message(156)), (3, Shown), (4, Shown), (5, Shown), (6, Message(155))], // StoredImage
     &[(1, Shown), (2, Shown), (970, Shown)], // StackBuild
-    &[(1, Message(155))], // ImageContent
+    &[(1, Message(157))], // ImageContent
     &[(1, Message(99)), (2, Shown), (3, Shown)], // ImageVariant
-    &[(1, Shown), (2, Message(157)), (3, Message(158))], // ReadEventsResponse
+    &[(1, Shown), (2, Message(159)), (3, Message(160))], // ReadEventsResponse
     &[(1, Shown), (2, Shown)], // MissingEvents
     &[(1, Shown), (2, Shown), (3, Shown), (4, Shown), (5, Shown), (6, Shown), (7, Shown), (8, Shown), (9, Details), (10, Prose)], // Event
-    &[(1, Message(160))], // ListFindingsResponse
+    &[(1, Message(162))], // ListFindingsResponse
     &[(1, Shown), (2, Shown), (3, Prose), (4, Prose), (5, Shown), (6, Shown), (7, Prose), (9, Shown), (10, Shown)], // Finding
     &[(1, Shown), (2, Prose), (3, Shown), (4, Shown)], // NotifierStatus
-    &[(1, Message(164)), (2, Message(165)), (3, Prose), (4, Message(163))], // ReadLogsResponse
+    &[(1, Message(166)), (2, Message(167)), (3, Prose), (4, Message(165))], // ReadLogsResponse
     &[(1, Shown)], // LogHeader
     &[(1, Shown), (2, Shown), (3, Shown), (4, Shown), (5, Shown), (6, Shown), (300, Shown)], // LogSource
-    &[(1, Message(166))], // LogLines
+    &[(1, Message(168))], // LogLines
     &[(1, Shown), (2, Shown), (3, Shown), (4, Shown)], // LogLine
-    &[(1, Message(168)), (2, Values(&Message(170))), (3, Values(&Message(170))), (4, Shown)], // ReadUsageResponse
+    &[(1, Message(170)), (2, Values(&Message(172))), (3, Values(&Message(172))), (4, Shown)], // ReadUsageResponse
     &[(1, Shown), (2, Shown), (3, Shown), (490, Shown)], // TaskCpu
-    &[(1, Shown), (2, Message(170)), (3, Values(&Shown))], // ReadHistoryResponse
+    &[(1, Shown), (2, Message(172)), (3, Values(&Shown))], // ReadHistoryResponse
     &[(1, Shown), (2, Shown), (3, Shown), (4, Shown), (5, Shown), (6, Shown), (7, Shown), (8, Shown)], // UsagePoint
 ];
 
 /// The message with which an RPC answers.
 pub(super) static ANSWERS: &[(&str, usize)] = &[
-    ("Logs/ReadLogs", 162),
+    ("Logs/ReadLogs", 164),
     ("BackupSchedules/ConfigureBackups", 137),
     ("BackupSchedules/InspectBackups", 137),
     ("LocalBalancer/BalancerStatus", 118),
     ("Local/Info", 87),
-    ("Events/ReadEvents", 156),
-    ("Notifications/SetNotifyUrl", 161),
-    ("Notifications/TestNotifier", 161),
-    ("Notifications/InspectNotifier", 161),
-    ("Notifications/SetPingUrl", 161),
-    ("Notifications/ListFindings", 159),
+    ("Events/ReadEvents", 158),
+    ("Notifications/SetNotifyUrl", 163),
+    ("Notifications/TestNotifier", 163),
+    ("Notifications/InspectNotifier", 163),
+    ("Notifications/SetPingUrl", 163),
+    ("Notifications/ListFindings", 161),
     ("Control/InspectCluster", 89),
     ("Control/ListNodes", 93),
     ("Control/ListServices", 45),
@@ -200,7 +202,7 @@ pub(super) static ANSWERS: &[(&str, usize)] = &[
     ("Control/ListVolumes", 128),
     ("Control/ListCertificates", 126),
     ("Control/ListTasks", 67),
-    ("Images/ListImages", 150),
-    ("Usage/ReadUsage", 167),
-    ("Usage/ReadHistory", 169),
+    ("Images/ListImages", 152),
+    ("Usage/ReadUsage", 169),
+    ("Usage/ReadHistory", 171),
 ];

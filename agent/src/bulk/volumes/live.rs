@@ -225,6 +225,7 @@ fn reply(report: &LiveReport, base_bytes: u64) -> VolumeReply {
             changed_bytes: report.changed,
             unchanged_bytes: report.unchanged,
             restless: listed(&report.restless),
+            rewritten: listed(&report.rewritten),
             databases: listed(&report.databases),
         }),
         ..VolumeReply::default()

@@ -194,7 +194,8 @@ async fn move_volume<'a>(
     ends: &mut Vec<&'a Node>,
 ) -> Result<()> {
     let keys = json!({
-        "networks": [OTHER_NETWORK], "volumes": [format!("data:{VOLUME_PATH}")], "restart": "always",
+        "networks": [OTHER_NETWORK], "restart": "always",
+        "volumes": [{"type": "volume", "source": "data", "target": VOLUME_PATH, "x-backup": false}],
         "deploy": {"placement": placement},
     });
     let writer = stack

@@ -199,6 +199,7 @@ fn service() -> impl Strategy<Value = Service> {
                 prefers_start_first,
                 has_slot_data: !waiting,
                 step_repeat: waiting.then_some(StepRepeat::Running),
+                has_default_backups: waiting,
                 is_retained: removing && waiting,
                 host_paths: Vec::from_iter(waiting.then(|| host_path(7))),
                 restored_volumes: Vec::from_iter(waiting.then(|| RestoredVolume {

@@ -89,6 +89,7 @@ pub(super) fn backup_note() -> impl Strategy<Value = BackupNote> {
                 warnings: vec![location.clone()],
                 restored_bytes: shrunk_from,
                 database_files: Some(location.clone()),
+                rewritten_files: is_dump.then(|| location.clone()),
                 at,
                 location,
                 bytes,
