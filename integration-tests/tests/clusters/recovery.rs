@@ -4,6 +4,7 @@
 mod client;
 mod continuous;
 mod damaged_files;
+mod defaults;
 mod doubts;
 mod drills;
 mod emergencies;

@@ -129,7 +129,7 @@ fn shared_storage_is_backed_up_and_refills_staging_while_another_volume_is_broke
         create web --constraint node.hostname==host1 --label swarmlet.backup.media=live \
             --mount source=media,target=/www/media,volume-opt=type=none,volume-opt=o=bind,volume-opt=device=/$PWD/share
         create db --mount source=rows,target=/www/media --label 'swarmlet.backup.rows=dump:cat /www/media/rows'
-        create staging --mount source=copy,target=/www/media
+        create staging --mount source=copy,target=/www/media --label swarmlet.backup.copy=false
         inside db 'echo row >rows'; schedule; s cluster backups run; s cluster backups run; says ' base .* media$' s cluster backups ls
         [ "$(s volume export rows)" = row ]; refused 'dump of a database' s volume restore rows --path rows
         refused 'use --live' s volume backup media file; s volume backup --live media file

@@ -205,7 +205,11 @@ fn the_mark_is_in_the_wrong_place(shop: &Shop) -> Result<()> {
     shop.ok(
         "mkdir disk; mount -t tmpfs tmpfs disk; swarmlet cluster update --backup-to $PWD/disk/sets",
     )?;
-    says(shop, "swarmlet doctor || :", "x-backup: postgres}")?;
+    says(
+        shop,
+        "swarmlet volume inspect shop_data",
+        r#""BackupMethod": "postgres""#,
+    )?;
     shop.ok(&format!("sed -i 's|/var/lib/postgresql}}|/var/lib/postgresql, x-backup: postgres}}|' compose.yaml; {DEPLOY}"))?;
     shop.ok("swarmlet cluster backups run; swarmlet cluster backups run; swarmlet volume verify shop_data")?;
     says(

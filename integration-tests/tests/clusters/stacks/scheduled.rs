@@ -11,7 +11,7 @@ services:
   db: {image: programs, init: true, command: [sleep, '1000'], volumes: ['data:/data']}
   web: {image: whoami, volumes: ['uploads:/uploads', 'cache:/cache']}
 volumes:
-  cache:
+  cache: {x-backup: false}
 ";
 
 #[test]
@@ -53,7 +53,7 @@ fn marked_volumes_are_backed_up_and_a_failed_dump_removes_no_set() {
     ];
     let said = host.swarmlet(&update).unwrap().stderr;
     assert!(
-        said.contains("and 2 volumes") && said.contains("not backed up: shop_cache."),
+        said.contains("and 2 volumes") && !said.contains("shop_cache"),
         "{said}"
     );
     ok("cluster backups run");
@@ -111,16 +111,16 @@ fn a_path_is_marked_at_its_mount_and_a_deleted_set_does_not_count() {
     deploy("'./rows:/data'");
     let before = cluster.started().unwrap();
     ok(&format!("cluster update --backup-to {}", sets.display()));
-    let findings = run("doctor").stdout;
-    assert!(
-        findings.contains("{type: bind, source: PATH, target: /data, x-backup: true}"),
-        "{findings}"
-    );
-    for mark in ["false", "{dump: echo rows, load: cat >/data/rows}"] {
+    let method = || json_lines(&ok("volume ls --format json")).unwrap()[0]["BackupMethod"].clone();
+    assert_eq!(method(), "live");
+    for (mark, expected) in [
+        ("false", None),
+        ("{dump: echo rows, load: cat >/data/rows}", Some("dump")),
+    ] {
         deploy(&format!(
             "{{type: bind, source: ./rows, target: /data, x-backup: {mark}}}"
         ));
-        assert!(!run("doctor").stdout.contains("not backed up"), "{mark}");
+        assert_eq!(method().as_str(), expected);
     }
     assert_eq!(cluster.started().unwrap(), before, "marks replace no task");
 
