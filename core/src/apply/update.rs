@@ -234,7 +234,7 @@ fn change_spec(
 }
 
 /// Whether only the number of tasks changes.
-pub(crate) fn is_scaling(before: &ServiceSpec, after: &ServiceSpec) -> bool {
+fn is_scaling(before: &ServiceSpec, after: &ServiceSpec) -> bool {
     let scaled = ServiceSpec {
         mode: after.mode,
         autoscale: after.autoscale,

@@ -34,11 +34,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::apply::update::is_scaling;
 use crate::backup_sets::{BackupSet, Entry, Item, STATE_FOLDER, parse_time, time_name};
 use crate::model::{
     ClusterId, DeploymentState, LatestState, Location, NAMESPACE_LABEL, RestartCondition, Service,
-    Task, Timestamp, cut,
+    ServiceSpec, Task, Timestamp, cut,
 };
 use crate::rules::{WHOLE_RESTORES, is_in_force};
 use crate::state::State;
@@ -274,18 +273,32 @@ fn delay_of_service(old: &Arc<Service>, new: &Arc<Service>) -> Option<Duration> 
     let progress = |service: &Service| {
         let update = service.update_status.as_ref().map(|status| status.state);
         let is_off = service.spec.mode.replicas() == Some(0);
-        let waits = (service.waiting, service.step_repeat, service.spec_version);
+        let waits = (service.waiting, service.step_repeat);
         (update, is_off, waits, service.removing)
     };
     if progress(old) != progress(new) || old.host_paths != new.host_paths {
         Some(Duration::ZERO)
     } else if Arc::ptr_eq(old, new) || old.spec == new.spec {
         None
-    } else if is_scaling(&old.spec, &new.spec) {
+    } else if is_minor_change(&old.spec, &new.spec) {
         Some(MINOR_DELAY)
     } else {
         Some(Duration::ZERO)
     }
+}
+
+/// Whether a service was only scaled, perhaps back again, or a scheduled job has only run.
+fn is_minor_change(old: &ServiceSpec, new: &ServiceSpec) -> bool {
+    let mut changed = ServiceSpec {
+        mode: new.mode,
+        docker_form: new.docker_form.clone(),
+        origins: new.origins.clone(),
+        ..old.clone()
+    };
+    if new.is_triggered() {
+        changed.task.force_update = new.task.force_update;
+    }
+    changed == *new
 }
 
 /// Whether work is over, so that a restored cluster must not start it again.
@@ -331,13 +344,16 @@ fn has_same_settings(saved: &State, state: &State) -> bool {
         let all = state.certificates.values();
         all.filter_map(|certificate| certificate.issued.as_ref())
     });
+    // Each new task changes the last address of its network.
+    let networks = both.map(|state| state.networks().map(|network| (&network.id, &network.spec)));
     clusters[0] == clusters[1]
         && schedules[0] == schedules[1]
         && notifiers[0] == notifiers[1]
         && are_equal(nodes)
         && are_equal(deployments)
         && are_equal(certificates)
-        && (&saved.files, &saved.networks) == (&state.files, &state.networks)
+        && are_equal(networks)
+        && saved.files == state.files
 }
 
 /// Compares where the data of volumes is, and what a restore needs to find its backups.

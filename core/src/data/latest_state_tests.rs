@@ -2,7 +2,9 @@ use super::*;
 use crate::backup_schedule::{self, Settings};
 use crate::backup_sets::sets;
 use crate::command::Command;
-use crate::model::{Content, FileId, FileKind, FileSpec, GoodBackup, ServiceMode, TaskState};
+use crate::model::{
+    Content, FileId, FileKind, FileSpec, GoodBackup, NetworkId, NetworkSpec, ServiceMode, TaskState,
+};
 use crate::testing::{World, spec};
 
 const AT_ONCE: Option<Duration> = Some(Duration::ZERO);
@@ -19,6 +21,13 @@ fn world() -> World {
     };
     let schedule = backup_schedule::configured(None, &settings, world.now).unwrap();
     world.ok(backup_schedule::command(&world.state, Some(schedule)));
+    world.ok(Command::CreateNetwork {
+        id: NetworkId::from_random(1),
+        spec: NetworkSpec {
+            name: "back".to_owned(),
+            ..NetworkSpec::default()
+        },
+    });
     world.create(1, spec("web", 2));
     let mut job = spec("job", 1);
     job.mode = ServiceMode::ReplicatedJob {
@@ -53,6 +62,11 @@ fn what_a_restore_would_miss_is_uploaded_at_once_and_a_scaling_later() {
     check(|_| {}, None);
     check(|world| end(world, "web", TaskState::Failed), None);
     check(|world| world.scale(1, 10), Some(MINOR_DELAY));
+    let allocate = |world: &mut World| {
+        let network = world.state.networks.values_mut().next().unwrap();
+        Arc::make_mut(network).last = [10, 208, 0, 99].into();
+    };
+    check(allocate, None);
     check(|world| world.scale(1, 0), AT_ONCE);
     check(
         |world| world.update(1, |spec| spec.task.force_update += 1),
