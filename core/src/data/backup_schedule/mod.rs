@@ -177,10 +177,12 @@ pub fn scheduled(state: &State) -> BTreeMap<String, BackupMethod> {
     when_idle(state, &in_use, all)
 }
 
-/// Whether scheduled backups include a volume, so that a restore should find a backup of it.
+/// Whether a restore that lacks a volume has failed: sets include it, or it is [`unprotected`].
 #[must_use]
 pub fn should_have_backup(state: &State, name: &str) -> bool {
-    state.backup_schedule().is_some() && planned(state).contains_key(&backup_name(state, name))
+    let name = backup_name(state, name);
+    let is_unprotected = || unprotected(state).iter().any(|data| data.name == name);
+    state.backup_schedule().is_some() && (planned(state).contains_key(&name) || is_unprotected())
 }
 
 /// The recorded volumes that no set includes, although they are neither [`unprotected`] nor have `x-backup: false`. Their

@@ -32,7 +32,6 @@ pub fn stranded(state: &State) -> Stranded {
     {
         return found;
     }
-    let scheduled = backup_schedule::scheduled(state);
     for volume in state.volumes().filter(|volume| is_stranded(state, volume)) {
         let (name, host) = (&volume.name, &volume.hostname);
         let node = state.node(&volume.node);
@@ -42,7 +41,7 @@ pub fn stranded(state: &State) -> Stranded {
             Some(restore) => format!("volume {name} of {host} is not restored: {restore}; {empty}"),
             None => format!("volume {name} of {host} has no backup: if that host is lost, {empty}"),
         };
-        if state.backup_schedule().is_some() && scheduled.contains_key(name) {
+        if backup_schedule::should_have_backup(state, name) {
             found.missing.push(text);
         } else {
             found.unsaved.push(text);
