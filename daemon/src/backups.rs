@@ -180,7 +180,9 @@ async fn on_new_host(
 /// What a restore on a new host does.
 fn describe(backup: &Backup) -> v1::RestoreClusterResponse {
     let (state, returning) = (&backup.state, backup.returning_volumes());
-    let services = state.services().filter(|service| !service.removing);
+    let services = state
+        .services()
+        .filter(|service| !service.removing && service.spec.one_off.is_none());
     let services = services.map(|service| format!("restore service {}", service.spec.name));
     let mut changes: Vec<String> = services.collect();
     changes.sort();

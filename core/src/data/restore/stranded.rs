@@ -6,10 +6,10 @@ use std::time::Duration;
 use crate::backup_schedule;
 use crate::images::backups::{in_use, returning};
 use crate::images::copies_of;
-use crate::model::{NAMESPACE_LABEL, NodeState, Service, Timestamp, Volume};
+use crate::model::{NAMESPACE_LABEL, Node, NodeState, Service, Timestamp, Volume};
 use crate::rules::members::{backup_name, is_returning};
 use crate::state::State;
-use crate::{stacks, volumes, wal};
+use crate::{host_paths, stacks, volumes, wal};
 
 /// Data that only a node from before the restore has. Each text says what to do.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -32,6 +32,20 @@ pub fn stranded(state: &State) -> Stranded {
     {
         return found;
     }
+    let unprotected = state
+        .backup_schedule()
+        .map(|_| backup_schedule::unprotected(state));
+    let is_unprotected = |name: &str| unprotected.iter().flatten().any(|data| data.name == name);
+    for node in state.nodes().filter(|node| is_silent(state, node)) {
+        for record in host_paths::on_node(state, node).filter(|record| is_unprotected(&record.path))
+        {
+            found.may_return |= node.status.state == NodeState::Unknown;
+            let (place, advice) = (host_paths::place(record), host_paths::advice(record));
+            found
+                .missing
+                .push(format!("{place}, without a backup: {advice}"));
+        }
+    }
     for volume in state.volumes().filter(|volume| is_stranded(state, volume)) {
         let (name, host) = (&volume.name, &volume.hostname);
         let node = state.node(&volume.node);
@@ -39,9 +53,11 @@ pub fn stranded(state: &State) -> Stranded {
         let empty = format!("to start with an empty volume, run `swarmlet volume rm {name}`");
         let text = match volumes::backup_advice(state, name) {
             Some(restore) => format!("volume {name} of {host} is not restored: {restore}; {empty}"),
-            None => format!("volume {name} of {host} has no backup: if that host is lost, {empty}"),
+            None => format!(
+                "volume {name} is only on {host}, which has not reconnected, and has no backup: {empty}"
+            ),
         };
-        if backup_schedule::should_have_backup(state, name) {
+        if backup_schedule::should_have_backup(state, name) || is_unprotected(name) {
             found.missing.push(text);
         } else {
             found.unsaved.push(text);
@@ -88,11 +104,16 @@ pub fn newer_secrets(state: &State, volume: &str, dumped_at: Timestamp) -> Optio
     })
 }
 
+/// Whether a node has not reported since the restore.
+fn is_silent(state: &State, node: &Node) -> bool {
+    !node.is_ready() && volumes::current(state, &node.id).is_none()
+}
+
 fn is_stranded(state: &State, volume: &Volume) -> bool {
     let node = state.node(&volume.node);
     let mut services = state.services().filter(|service| !service.removing);
     !volume.is_per_node
-        && node.is_none_or(|node| !node.is_ready() && volumes::current(state, &node.id).is_none())
+        && node.is_none_or(|node| is_silent(state, node))
         && !is_returning(state, &volume.name)
         && !is_returning(state, &backup_name(state, &volume.name))
         && !volumes::is_replicated(state, &volume.name)

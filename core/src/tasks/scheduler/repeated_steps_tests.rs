@@ -195,7 +195,7 @@ fn a_database_without_a_backup_is_named_and_gets_its_migrations_once_it_starts_e
     assert_eq!(
         stranded(&world.state).unsaved,
         [
-            "volume data of n1 has no backup: if that host is lost, to start with an empty volume, run `swarmlet volume rm data`"
+            "volume data is only on n1, which has not reconnected, and has no backup: to start with an empty volume, run `swarmlet volume rm data`"
         ]
     );
     assert!(matches!(lead(&mut world, None)[0], NextRepeat::Fail(_)));
