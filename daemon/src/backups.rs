@@ -218,6 +218,9 @@ fn describe(backup: &Backup) -> v1::RestoreClusterResponse {
                     unless(host)
                 )
             }
+            None if lost.iter().any(|lost| lost.name == *name) => {
+                format!("start with an empty volume {name}{}", unless(host))
+            }
             None => {
                 let why = backup.manual.get(name);
                 let why = why.map_or("this backup does not contain its data", String::as_str);

@@ -52,7 +52,7 @@ const NO_DATA: [&str; 4] = ["/run", "/var/run", "/tmp", "/var/log"];
 #[derive(Debug, Clone)]
 pub struct Loader {
     /// Its service, reduced to this container. Placeholders for the service and the slot are replaced.
-    parent: Service,
+    pub(super) parent: Service,
     volume: String,
     slot: u64,
 }

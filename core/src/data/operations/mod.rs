@@ -84,6 +84,7 @@ pub use plan::{
     plan_load, plan_move, plan_question, plan_restore, plan_verify, running_user, unused_name,
 };
 pub use restart::{restarted, stranded};
+pub use wal_directory::data_of_wal;
 pub use work::{AwaitedWork, MAX_WAIT, awaited_work, bar_work};
 
 /// How long an operation outlives the last sign of its driver. That is several elections, and all that a dead driver adds

@@ -6,11 +6,29 @@
 use super::Refused;
 use super::loader::{Loader, is_at_hand};
 use super::plan::refuse;
-use crate::model::{ContainerSpec, Mount, Operation, path_below};
+use crate::backup_schedule::should_have_backup;
+use crate::model::{ContainerSpec, Mount, Operation, Volume, path_below};
 use crate::state::State;
 
 /// The official image passes this directory to `initdb`.
 const DIRECTORY: &str = "POSTGRES_INITDB_WALDIR";
+
+/// The volume with the data whose WAL is in volume `name`, if that has no backup. It may start empty after a restore.
+#[must_use]
+pub fn data_of_wal<'a>(state: &'a State, name: &str) -> Option<&'a Volume> {
+    let wal = Loader::of(state, name, None).ok()?;
+    wal.value(DIRECTORY)?;
+    let mounts = wal.container().mounts.iter();
+    let mut volumes = mounts.filter_map(|mount| state.volume(&mount.source));
+    volumes.find(|data| {
+        let loader = Loader::of(state, &data.name, Some(wal.service()));
+        let mut servers = wal.parent.spec.database_servers().into_iter();
+        servers.any(|server| server.mount.source == data.name)
+            && loader
+                .is_ok_and(|loader| loader.outer_wal().is_some_and(|path| !wal.is_outside(path)))
+            && !should_have_backup(state, name)
+    })
+}
 
 impl Loader {
     /// The warning for a restore that moves the WAL into the volume.

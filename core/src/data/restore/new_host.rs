@@ -7,6 +7,7 @@ use crate::model::{
     Cluster, LostVolume, Node, NodeState, NodeStatus, NodeVolumes, Returning, RuntimeKind,
     StepRepeat, Timestamp, Version,
 };
+use crate::operations::data_of_wal;
 use crate::recovery::{self, Survivor};
 use crate::rules::members::MemberVolumes;
 use crate::rules::{WHOLE_RESTORES, is_in_force};
@@ -22,6 +23,7 @@ pub enum NextReturn<'a> {
     /// The volume's node is down or gone.
     Restore(&'a LostVolume),
     /// The volume starts empty, because its service gets a dump through its primary, or coordinates one that does.
+    /// The WAL of a restored database is not needed either.
     Empty(&'a LostVolume),
 }
 
@@ -148,7 +150,7 @@ fn returning(backup: &State, set: &str, names: &[String]) -> Option<Returning> {
 pub fn lost_volumes(backup: &State, names: &[String]) -> Vec<LostVolume> {
     let saved = backup.volumes().filter(|volume| {
         !volume.is_per_node
-            && names.contains(&volume.name)
+            && names.contains(&data_of_wal(backup, &volume.name).unwrap_or(volume).name)
             && MemberVolumes::emptied_with(backup, &volume.name).is_none()
     });
     let saved = saved.map(|volume| LostVolume {
@@ -165,7 +167,12 @@ pub fn next_return(state: &State) -> impl Iterator<Item = NextReturn<'_>> {
     all.iter().filter_map(
         move |lost| match MemberVolumes::emptied_with(state, &lost.name) {
             Some(database) => members::next(state, database, all, lost),
-            None => next_of_volume(state, lost),
+            None => match (next_of_volume(state, lost)?, data_of_wal(state, &lost.name)) {
+                (NextReturn::Restore(_), Some(data)) => {
+                    (data.node != lost.node).then_some(NextReturn::Empty(lost))
+                }
+                (next, _) => Some(next),
+            },
         },
     )
 }

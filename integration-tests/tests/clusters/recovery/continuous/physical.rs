@@ -2,7 +2,7 @@
 
 use anyhow::{Result, ensure};
 
-use super::servers::{Server, USUAL_VOLUME, deploy, restore, sql, start};
+use super::servers::{Server, USUAL_VOLUME, WAL_APART, deploy, restore, sql, start};
 use super::{now, wait_for_base};
 use crate::recovery::shop::{IMAGE, Shop};
 
@@ -20,7 +20,7 @@ fn open() -> Result<Shop> {
     start(&shop, &usual())?;
     sql(
         &shop,
-        "CREATE TABLE orders AS SELECT 1 AS id; ALTER SYSTEM SET work_mem = '7MB'",
+        "CREATE TABLE orders AS SELECT 1 AS id; ALTER SYSTEM SET work_mem = '7MB'; SELECT pg_reload_conf()",
     )?;
     Ok(shop)
 }
@@ -94,6 +94,29 @@ fn an_interrupted_restore_changes_nothing_and_lost_data_returns_exactly() -> Res
     shop.ok("swarmlet volume restore --yes shop_data; swarmlet service scale shop_db=1")?;
     shop.eventually("swarmlet exec shop_db sh -c 'PGPASSWORD=newer psql -h $(hostname -i | cut -d\" \" -f1) -U app shop -c \"\"'")?;
     has(&shop, "1 2 3 7MB")
+}
+
+#[test]
+fn a_new_host_gets_the_settings_and_an_empty_volume_for_the_wal() -> Result<()> {
+    let shop = Shop::with_postgresql(17, 1)?;
+    start(&shop, &WAL_APART)?;
+    shop.ok("swarmlet cluster backups run; swarmlet cluster backup-key >prod.key")?;
+    sql(
+        &shop,
+        "CREATE TABLE orders AS SELECT 1 AS id; ALTER SYSTEM SET work_mem = '7MB'",
+    )?;
+    shop.ok("swarmlet volume export shop_data --at latest >/dev/null")?;
+    shop.lose(&[0])?;
+    shop.ok(
+        "swarmlet cluster restore --yes --advertise-addr 10.0.0.1 --key-file prod.key $PWD/sets",
+    )?;
+    shop.eventually("swarmlet exec shop_db pg_isready")?;
+    has(&shop, "1 7MB")?;
+    let two = insert(&shop, 2)?;
+    insert(&shop, 3)?;
+    shop.eventually("find sets/wal -name '*.origin' | grep .")?;
+    restore(&shop, &format!("--at {two}"))?;
+    has(&shop, "1 2 7MB")
 }
 
 #[test]

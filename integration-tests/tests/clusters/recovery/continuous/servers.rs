@@ -21,6 +21,13 @@ pub(super) struct Server {
 
 pub(super) const USUAL_VOLUME: &str = "volumes: ['data:/var/lib/postgresql/data']";
 
+pub(super) const WAL_APART: Server = Server {
+    settings: &[],
+    variables: ", POSTGRES_INITDB_WALDIR: /wal/files",
+    keys: "volumes: ['data:/var/lib/postgresql/data', 'wal:/wal']",
+    schema: "",
+};
+
 /// All of it is made after the base. The view is stale.
 const SCHEMA: &str = "
     CREATE TABLE orders (id int PRIMARY KEY, name text UNIQUE, at timestamptz, price money, wait interval, tags text[]);
@@ -35,6 +42,9 @@ const SCHEMA: &str = "
 const MISTAKES: &str =
     "REFRESH MATERIALIZED VIEW total; DROP TABLE orders CASCADE; ALTER SYSTEM SET work_mem = '9MB';
     ALTER USER reader PASSWORD 'second';";
+
+/// Dumps differ in their random keys. A sequence continues up to 32 numbers later, as after a crash.
+const DUMP: &str = r"swarmlet exec shop_db pg_dumpall -U app --no-role-passwords | grep -vE '^.(un)?restrict|^SELECT pg_catalog.setval'";
 
 /// What a dump lacks.
 const BEYOND_DUMP: &str = "TABLE total; SELECT name, setting FROM pg_file_settings ORDER BY seqno;
@@ -101,7 +111,7 @@ fn postgresql_18_with_icu_and_without_root() -> Result<()> {
             "timezone=Asia/Shanghai",
             "quote_all_identifiers=on",
         ],
-        variables: ", PGDATA: /var/lib/postgresql/18/docker, POSTGRES_INITDB_ARGS: --icu-locale=sv",
+        variables: ", PGDATA: /var/lib/postgresql/18/docker, POSTGRES_INITDB_ARGS: --locale-provider=icu --icu-locale=sv",
         keys: "volumes: ['data:/var/lib/postgresql'], user: postgres, read_only: true, tmpfs: [/tmp, '/run/postgresql:mode=1777']",
         ..Server::default()
     };
@@ -110,19 +120,15 @@ fn postgresql_18_with_icu_and_without_root() -> Result<()> {
 
 #[test]
 fn postgresql_19_with_its_wal_on_a_second_volume() -> Result<()> {
-    let server = Server {
-        variables: ", POSTGRES_INITDB_WALDIR: /wal/files",
-        keys: "volumes: ['data:/var/lib/postgresql/data', 'wal:/wal']",
-        ..Server::default()
-    };
-    check(&Shop::with_postgresql(19, 1)?, &server)
+    check(&Shop::with_postgresql(19, 1)?, &WAL_APART)
 }
 
 fn check(shop: &Shop, server: &Server) -> Result<()> {
     start(shop, server)?;
     sql(shop, &[SCHEMA, server.schema].concat())?;
     shop.ok("swarmlet exec shop_db sh -c 'echo host shop reader 10.1.0.0/16 reject >>$PGDATA/pg_hba.conf'")?;
-    let (dumped, rest) = (dump(shop)?, sql(shop, BEYOND_DUMP)?);
+    shop.ok(&format!("{DUMP} >original.sql"))?;
+    let rest = sql(shop, BEYOND_DUMP)?;
     let before = now(shop)?;
     shop.ok(&format!("swarmlet volume verify shop_data --at {before}"))?;
     sql(shop, MISTAKES)?;
@@ -135,7 +141,7 @@ fn check(shop: &Shop, server: &Server) -> Result<()> {
         said.contains("standby") && !said.contains("through a dump"),
         "{said}"
     );
-    ensure!(dump(shop)? == dumped, "the dumps differ");
+    shop.ok(&format!("{DUMP} | diff original.sql - >&2"))?;
     let found = sql(shop, BEYOND_DUMP)?;
     ensure!(found == rest, "{found}\nis not\n{rest}");
     ensure!(sql(shop, hashes)? == passwords);
@@ -145,7 +151,7 @@ fn check(shop: &Shop, server: &Server) -> Result<()> {
     )?;
 
     restore(shop, &format!("--at {before} --load-with postgres"))?;
-    ensure!(dump(shop)? == dumped, "the dumps differ after a load");
+    shop.ok(&format!("{DUMP} | diff original.sql - >&2"))?;
     shop.eventually("swarmlet volume ls --copies | grep -c shop_data-before- | grep -x 2")
 }
 
@@ -200,9 +206,4 @@ pub(super) fn restore(shop: &Shop, flags: &str) -> Result<String> {
 
 pub(super) fn sql(shop: &Shop, statements: &str) -> Result<String> {
     shop.ok(&format!("{PSQL} shop <<'END'\n{statements}\nEND"))
-}
-
-/// Dumps differ in their random keys.
-fn dump(shop: &Shop) -> Result<String> {
-    shop.ok(r"swarmlet exec shop_db pg_dumpall -U app --no-role-passwords | grep -v '^.\(un\)\?restrict' | tee -a dumps | md5sum")
 }
