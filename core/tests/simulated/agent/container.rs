@@ -58,7 +58,10 @@ impl Behaviour {
 
     /// What the commands of a task's containers say. A sidecar that fails ends the whole task.
     pub(crate) fn of(task: &Task) -> Option<Self> {
-        let commands = task.spec.containers.iter().flat_map(|one| &one.args);
+        // The job of a replay runs a shell.
+        let containers = task.spec.containers.iter();
+        let plain = containers.filter(|one| one.entrypoint != ["sh", "-c"]);
+        let commands = plain.flat_map(|one| &one.args);
         commands
             .map(|text| Self::parse(text))
             .find(|it| *it != Self::Healthy)

@@ -27,6 +27,8 @@ pub(super) struct Copier {
     scheduled: Duration,
     /// The restores of dumps that have not loaded yet. The loader is taken when its job is created.
     dumps: BTreeMap<OperationId, Option<Loader>>,
+    /// Those of them that are physical restores, whose job runs before the hold.
+    replays: BTreeSet<OperationId>,
     /// When each operation began to wait for work.
     barred: BTreeMap<OperationId, Timestamp>,
     /// The volumes that the running attempt has tried, and their backups unless they were refused.
@@ -60,6 +62,9 @@ impl Copier {
         let loader = Loader::of(&simulation.state, volume, None)?;
         let plan = operations::plan_restore(&simulation.state, volume, None)?;
         let id = self.begin(simulation, plan, takes)?;
+        if id.as_str().bytes().last().is_some_and(|last| last % 2 == 0) {
+            self.replays.insert(id.clone());
+        }
         self.dumps.insert(id, Some(loader));
         Ok(())
     }
@@ -68,7 +73,11 @@ impl Copier {
     fn load(&mut self, simulation: &mut Simulation, operation: &Operation) -> Result<()> {
         let (id, now) = (loader::job_id(&operation.id), simulation.time());
         if let Some(loader) = self.dumps.get_mut(&operation.id).and_then(Option::take) {
-            let spec = Box::new(loader.job(&simulation.state, operation)?);
+            let spec = Box::new(if self.replays.contains(&operation.id) {
+                swarmlet_core::wal::physical::job(&loader, &simulation.state, operation)?
+            } else {
+                loader.job(&simulation.state, operation)?
+            });
             simulation.user(Command::CreateService { id, spec })?;
         } else if let Some(task) = loader::running(&simulation.state, &operation.id, now)?
             && now.since(task.status.at) >= self.driven[&operation.id]
@@ -99,8 +108,16 @@ impl Copier {
 
     pub(super) fn tick(&mut self, simulation: &mut Simulation) {
         self.follow_leader(simulation);
-        let is_loading =
-            |it: &&Operation| it.phase == Phase::Stopped && self.dumps.contains_key(&it.id);
+        let is_loading = |operation: &&Operation| {
+            let is_replay = self.replays.contains(&operation.id);
+            operation.phase
+                == if is_replay {
+                    Phase::Preparing
+                } else {
+                    Phase::Stopped
+                }
+                && self.dumps.contains_key(&operation.id)
+        };
         for operation in Vec::from_iter(simulation.state.operations().filter(is_loading).cloned()) {
             if self.load(simulation, &operation).is_err() {
                 drop(simulation.user(Command::StepOperation(operation.step(Action::Abort))));
@@ -116,6 +133,12 @@ impl Copier {
                 work.is_none_or(|work| now >= work.until)
             };
             let action = takes.and_then(|&takes| match operation.phase {
+                Phase::Preparing
+                    if self.replays.contains(&operation.id)
+                        && state.service(&loader::job_id(&operation.id)).is_some() =>
+                {
+                    (now.since(operation.renewed_at) >= LEASE / 3).then_some(Action::Renew)
+                }
                 Phase::Preparing if may_hold => Some(Action::Hold),
                 _ => drive(simulation, operation, takes, now),
             });
