@@ -188,7 +188,10 @@ impl Copier {
             .map(Due::Continue);
         match running.or_else(|| backup_schedule::due(&simulation.state, now)) {
             None => return,
-            Some(Due::Begin) => schedule.begin(now),
+            Some(Due::Begin) => {
+                check_nothing_is_left_out(&simulation.state);
+                schedule.begin(now);
+            }
             Some(Due::Continue(set)) => match self.store(simulation, set) {
                 None => return,
                 Some(true) => schedule.succeed(GoodBackup {
@@ -261,4 +264,22 @@ fn drive(
 fn can_copy(simulation: &Simulation, node: &NodeId) -> bool {
     let host = simulation.host(node);
     simulation.is_connected(node) && host.is_some_and(|host| !host.is_engine_stopped)
+}
+
+/// A set has each volume that a service needs, unless a user has opted out or is told.
+fn check_nothing_is_left_out(state: &swarmlet_core::state::State) {
+    let services = state.services().filter(|service| {
+        service.has_default_backups
+            && !service.removing
+            && service.spec.one_off.is_none()
+            && !state.is_in_preview(service)
+    });
+    for name in services.flat_map(|service| service.shared_volumes()) {
+        let has_data = state
+            .volume(&name)
+            .is_some_and(|volume| volume.identity.is_some());
+        let is_covered = backup_schedule::should_have_backup(state, &name)
+            || backup_schedule::is_skipped(state, &name);
+        assert!(!has_data || is_covered, "no set has volume {name}");
+    }
 }

@@ -426,3 +426,17 @@ fn no_dump_replaces_the_data_of_a_survivor() {
         assert_eq!(is_held(&world), is_late);
     }
 }
+
+#[test]
+fn members_without_a_mark_share_a_default_dump_that_a_lost_cluster_loads() {
+    let mut world = World::new(3);
+    let mut db = replicated("db", "postgres");
+    db.labels.clear();
+    db.task.containers[0].env = vec!["PGDATA=/data/pg".to_owned()];
+    world.create(1, db);
+    settle(&mut world);
+    let planned = planned(&world.state).into_iter();
+    let planned = Vec::from_iter(planned.map(|(name, method)| format!("{name}={method}")));
+    assert_eq!(planned, ["db-1=postgres"]);
+    assert!(MemberVolumes::emptied_with(&world.state, "db-3").is_some());
+}

@@ -91,3 +91,14 @@ fn a_deployment_removes_a_mark_with_a_warning() {
     shop.deploy(&[plain]);
     assert!(!shop.named("db").spec.marks("data"));
 }
+
+#[test]
+fn an_unchanged_deployment_begins_the_default_backups_of_an_earlier_service() {
+    let mut shop = Shop::new();
+    shop.deploy(&[db("v1", &[])]);
+    let (deployed, tasks) = (shop.named("db"), shop.world.members());
+    let earlier = shop.world.state.service_mut(&deployed.id).unwrap();
+    earlier.has_default_backups = false;
+    shop.deploy(&[db("v1", &[])]);
+    assert_eq!((shop.named("db"), shop.world.members()), (deployed, tasks));
+}
