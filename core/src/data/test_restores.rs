@@ -99,7 +99,10 @@ pub fn due(state: &State, now: Timestamp) -> Vec<TestSubject> {
         tests
             .find(|test| test.volume == subject.volume)
             .is_none_or(|test| {
-                let has_changed = (&test.images, test.data) != (&subject.images, subject.data);
+                // The test of a new image needs a dump that this image has made.
+                let has_changed = (&test.images, test.data) != (&subject.images, subject.data)
+                    && dump_source(state, &subject.volume)
+                        .is_ok_and(|(task, _)| last.at > task.created_at);
                 last.at > test.at
                     && (has_changed || test.failure.is_some() || now.since(test.at) >= EVERY)
             })

@@ -47,9 +47,22 @@ fn the_first_dump_is_tested_then_one_each_week_and_after_a_new_image() {
     assert_eq!(due(&world.state, world.now), []);
     let days = Vec::from_iter((0..10).filter(|_| next_day(&mut world, None)));
     assert_eq!(days, [0, 7]);
-    edit(&mut world, |schedule, _| {
-        schedule.test_restores[0].images = "postgres:16".to_owned()
+    world.pass(Duration::from_secs(1));
+    world.update(1, |spec| {
+        spec.task.containers[0].image = "postgres:18".to_owned()
     });
+    for _ in 0..8 {
+        world.settle();
+        let state = world.state.clone();
+        for task in state.tasks().filter(|task| {
+            task.node.is_some() && task.is_live() && task.status.state < task.desired
+        }) {
+            world.report(&task.id, task.desired.min(TaskState::Shutdown));
+        }
+        world.pass(Duration::from_secs(10));
+    }
+    assert_eq!(subjects(&world.state)[0].images, "postgres:18");
+    assert_eq!(due(&world.state, world.now), [], "the old image made it");
     assert_eq!([(); 2].map(|()| next_day(&mut world, None)), [true, false]);
     edit(&mut world, |schedule, _| {
         schedule.skips_test_restores = true

@@ -1,7 +1,10 @@
 //! Volumes without `x-backup`: their backups, their test restores, and the data that stays unprotected.
 
+use std::fs;
+use std::time::Duration;
+
 use anyhow::{Result, ensure};
-use swarmlet_integration_tests::{LAST_RELEASE, released_program};
+use swarmlet_integration_tests::{LAST_RELEASE, released_program, wait_until};
 
 use super::shop::{IMAGE, POSTGRES, Shop};
 use crate::upgrade::switch;
@@ -37,9 +40,12 @@ services:
   export:
     <<: *service
     command: [bash, -c, 'while sleep 1; do date >>/out/report; done']
-    volumes: [{type: bind, source: /var/lib/docker/reports, target: /out, MARK}]
+    volumes: [{type: bind, source: REPORTS, target: /out, MARK}]
 volumes: {cache: {MARK}, state: {MARK}, notes: {MARK}}
 ";
+
+/// A test that fails is repeated first.
+const TEST_RESTORE: Duration = Duration::from_secs(240);
 
 const TASKS: &str =
     "for service in $(swarmlet service ls -q); do swarmlet service ps -q $service; done";
@@ -102,17 +108,25 @@ fn volumes_without_a_mark_are_backed_up_tested_and_restored() -> Result<()> {
     shop.ok(&format!(
         "swarmlet service update --quiet --image {IMAGE}:2 shop_db; swarmlet cluster backups run"
     ))?;
-    let failed = format!("{DOCTOR} | grep 'test restore of volume shop_data has failed'");
-    shop.ok(&format!(
-        "for _ in $(seq 150); do {failed} && break; sleep 1; done; {failed}"
-    ))?;
-    shop.ok("! swarmlet doctor; swarmlet cluster backups run; swarmlet cluster backups run")?;
-    shop.ok("swarmlet volume verify --skip-failed shop_data
-         swarmlet volume verify shop_data --set $(swarmlet doctor | grep -o 'passed is in backup set [0-9TZ]*' | cut -c25- || :)")?;
+    let wait_for_problem = |is_expected: bool| {
+        wait_until(TEST_RESTORE, "the result of the test restore", || {
+            let doctor = shop.host(0).swarmlet(&["doctor"])?;
+            let has_problem = doctor
+                .stdout
+                .contains("test restore of volume shop_data has failed");
+            ensure!(!has_problem || doctor.code == Some(1));
+            Ok((has_problem == is_expected).then_some(()))
+        })
+    };
+    wait_for_problem(true)?;
+    shop.ok("swarmlet cluster backups run; swarmlet cluster backups run")?;
+    shop.refused("swarmlet volume verify shop_data", "--skip-failed")?;
+    shop.ok(
+        "swarmlet volume verify shop_data --set $(swarmlet cluster backups ls | awk '/shop_data/ && !seen++ { print $1 }')",
+    )?;
     shop.sql("DROP INDEX shares")?;
-    shop.ok(&format!(
-        "swarmlet cluster backups run; for _ in $(seq 150); do {failed} >/dev/null || break; sleep 1; done; ! {failed}"
-    ))?;
+    shop.ok("swarmlet cluster backups run")?;
+    wait_for_problem(false)?;
     shop.ok("swarmlet cluster update --backup-verify=false; swarmlet cluster backups run")?;
     shop.ok("test $(swarmlet cluster backups ls | grep -c shop_data) = 1")
         .map(drop)
@@ -121,10 +135,18 @@ fn volumes_without_a_mark_are_backed_up_tested_and_restored() -> Result<()> {
 #[test]
 fn unprotected_data_is_a_problem_until_it_has_a_mark() -> Result<()> {
     let shop = start(1)?;
-    shop.ok("mkdir /var/lib/docker/reports")?;
-    deploy(&shop, &RISKS.replace("MARK", ""))?;
+    // A path below /tmp would tie no task.
+    let directory = format!("/var/tmp/{}-reports", shop.cluster.hosts.run_name());
+    fs::create_dir(&directory)?;
+    let result = mark_unprotected_data(&shop, &RISKS.replace("REPORTS", &directory));
+    fs::remove_dir_all(&directory)?;
+    result
+}
+
+fn mark_unprotected_data(shop: &Shop, stack: &str) -> Result<()> {
+    deploy(shop, &stack.replace("MARK", ""))?;
     shop.eventually(&format!(
-        "{DOCTOR} | grep 'in /var/lib/docker/reports on host1 have no backup'"
+        "{DOCTOR} | grep 'reports on host1 have no backup'"
     ))?;
     let tasks = shop.ok(TASKS)?;
     for _ in 0..2 {
@@ -141,11 +163,11 @@ fn unprotected_data_is_a_problem_until_it_has_a_mark() -> Result<()> {
     shop.ok("test $(swarmlet cluster backups ls | grep -c unprotected) = 1
          swarmlet volume ls | grep 'risks_cache .* unprotected'; swarmlet cluster inspect | grep '\"Failures\": 0'")?;
     ensure!(shop.type_in(0, "swarmlet doctor")?.code == Some(1));
-    deploy(&shop, &RISKS.replace("MARK", "x-backup: false"))?;
+    deploy(shop, &stack.replace("MARK", "x-backup: false"))?;
     shop.ok(&format!(
         "swarmlet cluster backups run; ! {DOCTOR} | grep x-backup"
     ))?;
-    ensure!(states(&shop)?.ends_with("complete") && shop.ok(TASKS)? == tasks);
+    ensure!(states(shop)?.ends_with("complete") && shop.ok(TASKS)? == tasks);
     Ok(())
 }
 
@@ -159,7 +181,9 @@ fn a_stack_of_the_last_release_gets_backups_with_an_unchanged_deployment() -> Re
     let tasks = shop.ok(TASKS)?;
     shop.program = new;
     switch(&shop.cluster, shop.host(0), &shop.program)?;
-    shop.eventually("swarmlet cluster inspect | grep '\"Schema\": 7'")?;
+    // The setting is stored as soon as the upgrade is complete.
+    shop.eventually("swarmlet cluster update --backup-verify=false; swarmlet cluster inspect | grep SkipsTestRestores")?;
+    shop.ok("swarmlet cluster update --backup-verify=auto")?;
     shop.ok(&format!(
         "swarmlet cluster backups run | grep '0 volumes'; {DOCTOR} | grep 'but not backed up'"
     ))?;
