@@ -88,6 +88,23 @@ fn no_setting_changes_a_time_and_before_undoes_only_the_migration() -> Result<()
     Ok(())
 }
 
+/// A lock stands in for a busy host.
+#[test]
+fn a_slow_first_base_is_not_cut_off() -> Result<()> {
+    let shop = Shop::with_postgresql(17, 1)?;
+    shop.ok("swarmlet init --advertise-addr 10.0.0.1")?;
+    shop.deploy("postgres", "host1")?;
+    shop.ok("swarmlet cluster update --backup-to $PWD/sets --backup-verify=false; swarmlet cluster backups run")?;
+    shop.ok(&format!(
+        "{PSQL} shop -c 'LOCK pg_class; SELECT pg_sleep(45)' & sleep 2
+         swarmlet service update --detach --label-add swarmlet.backup.shop_data={MARK} shop_db
+         sleep 30; swarmlet volume ls | grep 'no base yet'; wait $!"
+    ))?;
+    wait_for_base(&shop)?;
+    shop.ok("! grep 'cannot make a base' $SWARMLET_DATA_DIR/daemon.log")
+        .map(drop)
+}
+
 #[test]
 fn an_archive_that_0_6_0_has_misdated_gives_the_right_state() -> Result<()> {
     let mut shop = Shop::with_postgresql(17, 1)?;
