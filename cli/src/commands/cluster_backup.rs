@@ -14,6 +14,7 @@ use swarmlet_proto::{ANSWER_LIMIT_BYTES, durable, v1};
 use super::{backup_file, backup_images, backup_key, guards};
 use crate::args::{ClusterBackupArgs, ClusterRestoreArgs, WaitFlags};
 use crate::client::{Client, call, call_within, repeat};
+use crate::message;
 use crate::output::{counted, print};
 use crate::waiting::Wait;
 
@@ -264,13 +265,13 @@ async fn wait_for_migrations(is_new_host: bool, client: &Client) -> Result<()> {
             }
         }
         for text in &progress.unsaved {
-            eprintln!("WARNING: tasks wait, because {text}");
+            message::lines(&format!("warning: tasks wait, because {text}"));
         }
         errors.extend(awaited.filter(|_| is_late));
+        errors.iter().for_each(|text| message::lines(text));
         ensure!(
             errors.is_empty(),
-            "the cluster is restored, but some services cannot start:\n  {}",
-            errors.join("\n  ")
+            "the cluster is restored, but some services cannot start, for the reasons above"
         );
         return Ok(());
     }

@@ -105,9 +105,9 @@ fn a_database_from_the_last_set_gets_its_migration_again() -> Result<()> {
     shop.lose(&[0])?;
     shop.ok("rm -r sets; mv whole sets; rm sets/*/*/volumes/shop_data.*")?;
     for _ in 0..2 {
-        shop.refused(&format!("{RESTORE} sets"), "`swarmlet volume rm shop_data`")?;
+        shop.refused(&format!("{RESTORE} sets"), "swarmlet volume rm shop_data")?;
     }
-    shop.ok("swarmlet volume rm --yes shop_data")?;
+    shop.ok("swarmlet volume rm shop_data")?;
     check_last_version(&shop)?;
     ensure!(sql(&shop, "TABLE steps")? == "3\n");
     Ok(())
