@@ -28,6 +28,8 @@ pub struct Origin {
     pub parent: Timestamp,
     /// When the replayed base was begun.
     pub begun: Timestamp,
+    /// When the replay ended.
+    pub replayed_at: Timestamp,
     /// When the server was started. The replaced one may have served until just before.
     pub serves_since: Timestamp,
 }
@@ -48,10 +50,10 @@ pub struct Inheritance {
 impl FromStr for Origin {
     type Err = InvalidProbe;
 
-    /// Reads the five numbers that `postgres-wal.sh` prints.
+    /// Reads the six numbers that `postgres-wal.sh` prints.
     fn from_str(line: &str) -> Result<Self, InvalidProbe> {
         let numbers: Option<Vec<u64>> = line.split(' ').map(|word| word.parse().ok()).collect();
-        let Some(&[timeline, end, parent, begun, since]) = numbers.as_deref() else {
+        let Some(&[timeline, end, parent, begun, replayed, since]) = numbers.as_deref() else {
             return Err(InvalidProbe::Lacks("origin"));
         };
         Ok(Self {
@@ -61,6 +63,7 @@ impl FromStr for Origin {
             end,
             parent: Timestamp(parent),
             begun: Timestamp(begun),
+            replayed_at: Timestamp(replayed),
             serves_since: Timestamp(since),
         })
     }

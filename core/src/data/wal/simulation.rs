@@ -161,6 +161,7 @@ impl World {
             end: (fork + 1) * UNIT,
             parent: recovery.archive.started,
             begun: recovery.base.begun,
+            replayed_at: self.now,
             serves_since: self.now,
         });
         for _ in 0..2 {

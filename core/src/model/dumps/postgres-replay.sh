@@ -157,7 +157,7 @@ finish() {
     cd "$PGDATA" || exit
     disable_subscriptions
     sql -F ' ' -c "SELECT ('x' || left(pg_walfile_name(pg_current_wal_insert_lsn()), 8))::bit(32)::int8,
-        pg_current_wal_insert_lsn() - '0/0', '$origin'" >$work/origin
+        pg_current_wal_insert_lsn() - '0/0', '$origin', floor(extract(epoch FROM now()) * 1000)::int8" >$work/origin
     stop
     mv $work/origin "$origin_file"
     [ ! -e $work/postgresql.auto.conf ] || mv $work/postgresql.auto.conf .
