@@ -25,8 +25,14 @@ fn restore(cluster: &Cluster, node: usize, place: &str, key: &str) -> Output {
 /// Lets a node join as a new instance of the fake's group, with this private address. Returns its id.
 fn launch(cluster: &Cluster, aws: &FakeAws, node: usize, address: Ipv4Addr) -> String {
     let id = aws.account().launch(address, 'a');
-    let line = words("join --aws prod --restore-from s3://shop/prod --wait-timeout 20s");
-    let mut command = cluster.command_of(PROGRAM.as_ref(), node, &line);
+    let line = "join --aws prod --restore-from s3://shop/prod --wait-timeout 20s";
+    let output = on_instance(cluster, aws, node, &id, line);
+    assert_eq!(output.code, Some(0), "{output:?}");
+    id
+}
+
+fn on_instance(cluster: &Cluster, aws: &FakeAws, node: usize, id: &str, line: &str) -> Output {
+    let mut command = cluster.command_of(PROGRAM.as_ref(), node, &words(line));
     for (name, _) in std::env::vars().filter(|(name, _)| name.starts_with("AWS_")) {
         command.env_remove(name);
     }
@@ -36,9 +42,7 @@ fn launch(cluster: &Cluster, aws: &FakeAws, node: usize, address: Ipv4Addr) -> S
         "AWS_EC2_METADATA_SERVICE_ENDPOINT",
         format!("{}/{id}", aws.url()),
     );
-    let output = Output::of(&mut command);
-    assert_eq!(output.code, Some(0), "{output:?}");
-    id
+    Output::of(&mut command)
 }
 
 fn group() -> (Cluster, FakeAws, String) {
@@ -154,4 +158,38 @@ fn slow_a_group_restores_itself_with_more_keys_than_its_parameter_holds() {
     aws.account().instance(&id).terminated = true;
     launch(&cluster, &aws, 1, Cluster::ip(1));
     assert_eq!(key(&cluster, 1), newest);
+}
+
+#[test]
+fn slow_the_managers_in_the_parameter_prevent_a_restore_and_a_drill_changes_no_parameter() {
+    let aws = FakeAws::start(TcpListener::bind("127.0.0.1:0").unwrap());
+    let (cluster, dir) = (Cluster::new(4), tempfile::tempdir().unwrap());
+    let [file, key_file] =
+        ["backup", "key"].map(|name| dir.path().join(name).display().to_string());
+    launch(&cluster, &aws, 0, Cluster::ip(0));
+    cluster.ok(0, &["cluster", "backup", &file]);
+    fs::write(&key_file, key(&cluster, 0)).unwrap();
+    for node in [1, 2] {
+        // On loopback, every connection comes from the first address.
+        launch(&cluster, &aws, node, Cluster::ip(0));
+    }
+    wait_until("three published managers", || {
+        let record = aws.account().parameters["/swarmlet/prod"].clone();
+        (record.matches("address").count() == 3)
+            .then_some(())
+            .ok_or(record)
+    });
+    destroy(&cluster, 0);
+    let id = aws.account().launch(Cluster::ip(3), 'a');
+    let line = format!("cluster restore --yes --key-file {key_file} {file}");
+    let refused = on_instance(&cluster, &aws, 3, &id, &line);
+    assert!(refused.stderr.contains("--drill"), "{refused:?}");
+
+    destroy(&cluster, 1);
+    destroy(&cluster, 2);
+    let before = aws.account().parameters.clone();
+    let drill = on_instance(&cluster, &aws, 3, &id, &format!("{line} --drill"));
+    assert_eq!(drill.code, Some(0), "{drill:?}");
+    cluster.ok(3, &words(ROTATE));
+    assert_eq!(aws.account().parameters, before);
 }

@@ -88,6 +88,7 @@ fn services_tasks_and_workers_stay_and_the_other_managers_go() {
     let same = Cluster {
         version: old.version,
         incarnation: old.incarnation,
+        recoveries: Vec::new(),
         ..new.clone()
     };
     assert_eq!(same, *old, "tokens, certificates, settings");
