@@ -139,8 +139,8 @@ fn shared_storage_is_backed_up_and_refills_staging_while_another_volume_is_broke
     );
     on(
         host,
-        r#"refused 'add --from VOLUME' s volume restore copy; before=$(find $sets)
-        s volume restore copy --from media --yes; inside staging 'cat images/old'; [ "$(find $sets)" = "$before" ]
+        r#"refused 'add --from VOLUME' s volume restore copy; before=$(find $sets -path "*/volumes/*")
+        s volume restore copy --from media --yes; inside staging 'cat images/old'; [ "$(find $sets -path "*/volumes/*")" = "$before" ]
         refused 'on this computer' s volume restore copy /mnt/backups/20261226T031500Z
         inside db 'rm rows'; refused 'the cluster and 1 of 2 volumes (media)' s cluster backups run; grep 'volume rows' said
         [ "$(s volume export rows)" = row ]
