@@ -282,7 +282,7 @@ async fn check_protected(client: &Client) -> Result<()> {
         return Ok(());
     };
     for message in others {
-        eprintln!("error: {message}");
+        eprintln!("Error: {message}");
     }
     bail!("{last}")
 }

@@ -37,7 +37,7 @@ pub(super) fn find(state: &State, now: Timestamp) -> Vec<Finding> {
     if let Some(schedule) = state.writable_schedule() {
         let is_true =
             |age: &Finding| age.level != FindingLevel::Ok || schedule.missing_set().is_none();
-        found.extend(Some(age(schedule, now)).filter(is_true));
+        found.extend(Some(age(state, schedule, now)).filter(is_true));
         found.extend(lost(schedule, now));
         found.extend(without_base(schedule, now));
         found.extend(other_writer(schedule, now));
@@ -244,7 +244,9 @@ fn shrunk(name: &str, backup: &LastBackup) -> Option<Finding> {
     Some(found.numbered(before))
 }
 
-fn age(schedule: &BackupSchedule, now: Timestamp) -> Finding {
+fn age(state: &State, schedule: &BackupSchedule, now: Timestamp) -> Finding {
+    let is_protected = backup_schedule::unprotected(state).is_empty();
+    let complete = if is_protected { "complete " } else { "" };
     let place = &schedule.destination;
     let age = |time| ago(now.since(time)).to_lowercase();
     let text = match &schedule.last_good {
@@ -252,7 +254,7 @@ fn age(schedule: &BackupSchedule, now: Timestamp) -> Finding {
             format!("{place} is missing its last complete backup set")
         }
         Some(good) => format!(
-            "the last complete backup set in {place} is {} old",
+            "the last {complete}backup set in {place} is {} old",
             age(good.set)
         ),
         None => format!("{place} has no complete backup set yet"),
