@@ -135,6 +135,7 @@ load_primary() {
         judge_failures
     }
     resume_workers
+    trap - EXIT
     in_each_database "SELECT format('SELECT %s.timescaledb_post_restore()', extnamespace::regnamespace) FROM pg_extension
         WHERE extname = 'timescaledb' \\gexec" >/dev/null
     await_standbys
