@@ -51,9 +51,9 @@ mod testing;
 mod traffic;
 
 pub use data::{
-    anonymous_data, backup_schedule, backup_sets, cleanup, data_warnings, drill, evacuation, files,
-    first_backups, host_paths, images, latest_state, losses, operations, restore, second_servers,
-    slot_data, stacks, test_restores, untied_writers, volumes, wal,
+    anonymous_data, backup_schedule, backup_sets, backup_writers, cleanup, data_warnings, drill,
+    evacuation, files, first_backups, host_paths, images, latest_state, losses, operations,
+    restore, second_servers, slot_data, stacks, test_restores, untied_writers, volumes, wal,
 };
 pub use nodes::{
     clock, diagnosis, disk_space, divergence, engine_restart, eviction, expulsion, hosts, leader,

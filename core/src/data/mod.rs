@@ -3,6 +3,7 @@
 pub mod anonymous_data;
 pub mod backup_schedule;
 pub mod backup_sets;
+pub mod backup_writers;
 pub mod cleanup;
 pub mod data_warnings;
 pub mod drill;

@@ -117,7 +117,7 @@ pub struct DestinationState {
     /// The names of the newest sets with a difference whose base is not there.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub sets_without_base: Vec<String>,
-    /// Until when another cluster counts as [writing](crate::backup_sets::writers) there.
+    /// Until when another cluster counts as [writing](crate::backup_writers) there.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub other_writer_until: Option<Timestamp>,
 }

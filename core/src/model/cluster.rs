@@ -64,7 +64,7 @@ pub struct Cluster {
     #[serde(skip)]
     pub is_drill: bool,
     /// The times of its disaster recoveries since version 0.7, oldest first. They tell its backups from those of other
-    /// [writers](crate::backup_sets::writers).
+    /// [writers](crate::backup_writers).
     #[serde(skip)]
     pub recoveries: Vec<Timestamp>,
 }

@@ -111,7 +111,7 @@ impl Backup {
         let prefix = above.as_ref().unwrap_or(&given);
         let (mut sets, mut stored) = store.sets_and_states(prefix).await?;
         if let Some(state) = running {
-            backup_sets::writers::hide_foreign(state, &mut sets, &given);
+            swarmlet_core::backup_writers::hide_foreign(state, &mut sets, &given);
             let is_own = |place: &Location| sets.iter().any(|set| set.location == *place);
             stored.retain(|found| found.set.as_ref().is_none_or(is_own));
         }
@@ -153,7 +153,7 @@ impl Backup {
             // A running cluster keeps the data of its volumes.
             if running.is_none() {
                 let mut sets = sets.clone();
-                backup_sets::writers::hide_foreign(&backup.state, &mut sets, &given);
+                swarmlet_core::backup_writers::hide_foreign(&backup.state, &mut sets, &given);
                 backup
                     .add_volumes(&sets, &newest.cluster, &store, key)
                     .await?;

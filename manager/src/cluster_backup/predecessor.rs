@@ -2,7 +2,7 @@
 //!
 //! Only a manager's certificate below the backup's root proves that it runs. Silence, a stranger at an old address, another
 //! cluster and a drill prove nothing. A manager that is not found here meets the restored cluster at the destination: see
-//! [`swarmlet_core::backup_sets::writers`].
+//! [`swarmlet_core::backup_writers`].
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use swarmlet_aws::store::{Store, StoreError};
 use swarmlet_core::backup_schedule::{planned, renews_cluster, unprotected};
-use swarmlet_core::backup_sets::writers::Writer;
 use swarmlet_core::backup_sets::{self, BackupSet, Item};
+use swarmlet_core::backup_writers::Writer;
 use swarmlet_core::model::{
     BackupMethod, BackupSchedule, ClusterId, GoodBackup, Location, Timestamp,
 };

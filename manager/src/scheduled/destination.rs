@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use swarmlet_aws::store::Store;
 use swarmlet_core::backup_schedule::{Mounts, Observation, due};
-use swarmlet_core::backup_sets::writers::Writer;
+use swarmlet_core::backup_writers::Writer;
 use swarmlet_core::model::{BackupSchedule, Location, Node};
 use swarmlet_core::state::State;
 use tokio::fs;

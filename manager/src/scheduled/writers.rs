@@ -1,10 +1,10 @@
-//! Looks for another cluster at the destination. [`swarmlet_core::backup_sets::writers`] has the design.
+//! Looks for another cluster at the destination. [`swarmlet_core::backup_writers`] has the design.
 
 use std::time::Duration;
 
 use swarmlet_aws::store::{Store, StoreError};
 use swarmlet_core::backup_sets::BackupSet;
-use swarmlet_core::backup_sets::writers::{self, Writer, Writers};
+use swarmlet_core::backup_writers::{self, Writer, Writers};
 use swarmlet_core::model::{BackupSchedule, Location, Timestamp};
 use swarmlet_core::state::State;
 use tokio::time::sleep;
@@ -21,13 +21,13 @@ pub(super) async fn exchange_signs(
 ) -> Result<Option<Timestamp>, StoreError> {
     let Some(cluster) = state
         .cluster()
-        .filter(|cluster| cluster.schema >= writers::SCHEMA)
+        .filter(|cluster| cluster.schema >= backup_writers::SCHEMA)
     else {
         return Ok(None);
     };
     let (own, folder) = (
         Writer::of(state),
-        writers::folder(&schedule.destination, cluster.id.as_str()),
+        backup_writers::folder(&schedule.destination, cluster.id.as_str()),
     );
     let found = Writers::new(&store.list(&folder).await?);
     if found.awaits_sign(own)

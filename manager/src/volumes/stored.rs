@@ -116,7 +116,7 @@ impl Volumes {
         name: &str,
     ) -> Result<History> {
         let mut sets = store.sets(prefix).await?;
-        backup_sets::writers::hide_foreign(&self.raft.state(), &mut sets, prefix);
+        swarmlet_core::backup_writers::hide_foreign(&self.raft.state(), &mut sets, prefix);
         self.history_in(&sets, prefix, name)
     }
 
@@ -147,7 +147,7 @@ impl Volumes {
         );
         let state = self.raft.state();
         if asked.set.is_none() {
-            backup_sets::writers::hide_foreign(&state, &mut sets, prefix);
+            swarmlet_core::backup_writers::hide_foreign(&state, &mut sets, prefix);
         }
         let has_wal = swarmlet_core::wal::status(&state, name)
             .is_some_and(|status| !status.ranges.is_empty());

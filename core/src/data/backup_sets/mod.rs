@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! PREFIX/CLUSTER-ID/20261226T031500Z/scheduled              first; only in sets that the leader made
-//!                                    by-N                   before it, after a recovery: see `writers.rs`
+//!                                    by-N                   before it, after a recovery: see `backup_writers`
 //!                                    volumes/NAME.dump-of-N  or files-of-N; empty; N names the data
 //!                                    volumes/NAME.size-S-R   empty; the stored and the restored size of files
 //!                                    volumes/NAME.base-SET   or NAME.listing: see `differences.rs`
@@ -20,7 +20,6 @@
 mod choice;
 mod differences;
 mod retention;
-pub mod writers;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -45,7 +44,7 @@ const SUFFIX: &str = ".backup";
 /// One object of a set. They are removed in the reverse order, so that no set looks complete meanwhile.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Item {
-    /// Says which [writer](writers) made the set.
+    /// Says which [writer](crate::backup_writers) made the set.
     Writer(Timestamp),
     /// Says that the leader made the set, and may remove it.
     Marker,

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use swarmlet_archive::sealed;
 use swarmlet_aws::store::Store;
-use swarmlet_core::backup_sets::writers;
+use swarmlet_core::backup_writers;
 use swarmlet_core::model::{Location, Task, Volume, WalCursor, WalProblem, WalStatus};
 use swarmlet_core::operations::members::backup_record;
 use swarmlet_core::wal::{
@@ -72,7 +72,7 @@ pub(super) async fn run(volumes: Volumes, name: String, prefix: Location) {
         hurry: Notify::new(),
         claimed: Claimed::default(),
     };
-    let is_alone = writers::is_alone(&state, archiver.volumes.raft.now());
+    let is_alone = backup_writers::is_alone(&state, archiver.volumes.raft.now());
     drop(state);
     if is_alone {
         // These are leftovers of earlier leaders. They cost only space, so they delay no piece for long.

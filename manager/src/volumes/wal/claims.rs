@@ -1,9 +1,9 @@
-//! Tells the archives of this cluster from those of another writer. [`swarmlet_core::backup_sets::writers`] has the design.
+//! Tells the archives of this cluster from those of another writer. [`swarmlet_core::backup_writers`] has the design.
 
 use std::sync::{Mutex, PoisonError};
 
 use swarmlet_aws::store::Store;
-use swarmlet_core::backup_sets::writers::{self, Writer, Writers};
+use swarmlet_core::backup_writers::{self, Writer, Writers};
 use swarmlet_core::model::Location;
 use swarmlet_core::state::State;
 use swarmlet_core::wal::{ArchiveId, Catalog};
@@ -46,7 +46,7 @@ impl Claimed {
         if !own.is_recovered() || *last() == Some(archive) {
             return Ok(());
         }
-        let place = writers::folder(&archives.prefix, &archives.cluster)
+        let place = backup_writers::folder(&archives.prefix, &archives.cluster)
             .join(&own.claim(&archives.volume, archive));
         limited(async { Ok(archives.store.put_bytes(&place, b"").await?) }).await?;
         *last() = Some(archive);
@@ -67,7 +67,7 @@ pub(super) async fn hide_foreign(
     };
     let writers = Writers::new(
         &store
-            .list(&writers::folder(prefix, cluster.id.as_str()))
+            .list(&backup_writers::folder(prefix, cluster.id.as_str()))
             .await?,
     );
     catalog.retain_archives(|archive| writers.is_in_history(&cluster.recoveries, volume, archive));

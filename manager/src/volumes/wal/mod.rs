@@ -23,7 +23,7 @@ use std::time::Duration;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use swarmlet_aws::store::Store;
 use swarmlet_core::backup_schedule::command;
-use swarmlet_core::backup_sets::writers::Writer;
+use swarmlet_core::backup_writers::Writer;
 use swarmlet_core::model::{BackupSchedule, Location};
 use swarmlet_core::wal::{self, Object};
 use swarmlet_proto::beat;

@@ -21,13 +21,13 @@
 //! Layers need no claim, because the index of any set keeps them.
 
 #[cfg(test)]
-#[path = "writer_tests.rs"]
+#[path = "backup_writers_tests.rs"]
 mod tests;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use super::{BackupSet, Entry, Item, parse_time, time_name};
+use crate::backup_sets::{BackupSet, Entry, Item, parse_time, time_name};
 use crate::model::{BackupSchedule, Location, Timestamp};
 use crate::state::State;
 use crate::wal::{self, ArchiveId};
