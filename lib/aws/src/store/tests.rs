@@ -250,7 +250,7 @@ async fn the_wal_may_have_more_than_a_thousand_pages() {
         aws.account()
             .bucket("shop")
             .objects
-            .insert(format!("wal/{number}"), Vec::new().into());
+            .insert(format!("wal/{number}"), Vec::new());
     }
     let mut names = BTreeSet::new();
     let visit = |entry: Entry| _ = names.insert(entry.name);
