@@ -245,8 +245,8 @@ impl Backup {
             };
             if is_mounted(&self.state, &name) {
                 self.manual.insert(
-                    name,
-                    format!("it has driver options: start its service, then run `{restore}`"),
+                    name.clone(),
+                    format!("it has driver options, so only a running task can take its backup: run `swarmlet volume rm {name}`; once its service runs, run `{restore}`"),
                 );
                 continue;
             }
