@@ -26,7 +26,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::leader::leads;
 use crate::raft::Raft;
-use crate::volumes::{Latest, VolumeError, VolumeRestore, Volumes, open_stored};
+use crate::volumes::{Latest, Offer, VolumeError, VolumeRestore, Volumes, open_stored};
 use crate::{clock, cluster_backup, notifier, propose};
 
 const ROUND: Duration = Duration::from_millis(500);
@@ -354,7 +354,7 @@ impl Fetcher {
             ..VolumeRestore::of(&lost.name)
         };
         let is_obsolete = AtomicBool::new(false);
-        let restore = |opened| async {
+        let restore = |offer: Offer| async {
             // S3 may have been slow, and another restore may have given the volume to a node meanwhile.
             if !next_return(&self.raft.state()).any(|next| next == NextReturn::Restore(lost)) {
                 is_obsolete.store(true, Relaxed);
@@ -362,7 +362,7 @@ impl Fetcher {
                     "another restore has brought the volume back".to_owned(),
                 ));
             }
-            self.volumes.restore_opened(&request, opened).await
+            self.volumes.restore_opened(&request, offer).await
         };
         let restored = async {
             match self
@@ -377,7 +377,7 @@ impl Fetcher {
                         VolumeError::Failed(reasons.first().map_or(gone, String::as_str).to_owned())
                     })?;
                     let mut done =
-                        restore(open_stored(&store, &saved.location, &key).await?).await?;
+                        restore(open_stored(&store, &saved.location, &key).await?.into()).await?;
                     self.volumes
                         .note_shortfall(&lost.name, saved.set, &reasons, &mut done)
                         .await;

@@ -160,7 +160,6 @@ fn merge(base: Opened, difference: Opened) -> Result<Opened> {
         ));
     }
     Ok(Opened {
-        physical: None,
         header: difference.header.map(|header| Header {
             kind: Kind::Volume,
             ..header

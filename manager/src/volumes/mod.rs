@@ -48,7 +48,7 @@ pub(crate) use differences::open_stored;
 pub use moving::VolumeMove;
 pub(crate) use opened::lacks_load;
 pub use restore::VolumeRestore;
-pub(crate) use wal::Latest;
+pub(crate) use wal::{Latest, Offer};
 
 use crate::bulk::BulkService;
 use crate::control::resolve;

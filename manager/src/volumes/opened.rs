@@ -14,7 +14,6 @@ use swarmlet_proto::v1;
 
 use super::backup::{DATA, LABEL, LOAD, REPLAYED, SERVICE};
 use super::node::NodeLink;
-use super::wal::Physical;
 use super::{Result, blocking, failed};
 
 /// What a user has given.
@@ -23,8 +22,6 @@ pub(crate) struct Opened {
     pub(super) header: Option<Header>,
     /// A backup's content ends only if the whole backup is intact.
     pub(super) content: Box<dyn Read + Send>,
-    /// The files of a replay, which a restore may take instead of its dump.
-    pub(super) physical: Option<Physical>,
 }
 
 impl Opened {
@@ -117,7 +114,6 @@ pub(super) fn open(mut input: impl Read + Send + 'static, key: &Key) -> Result<O
         return Ok(Opened {
             header: None,
             content: Box::new(whole),
-            physical: None,
         });
     }
     let reader = sealed::Reader::open(whole, key).map_err(|error| match error {
@@ -127,7 +123,6 @@ pub(super) fn open(mut input: impl Read + Send + 'static, key: &Key) -> Result<O
     Ok(Opened {
         header: Some(reader.header().clone()),
         content: Box::new(reader),
-        physical: None,
     })
 }
 

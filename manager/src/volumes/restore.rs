@@ -24,7 +24,7 @@ use super::loading::Loading;
 use super::node::{NOTHING, NodeLink, any_copy, program, recorded, staged};
 use super::opened::{Opened, open, send};
 use super::primary::{check_cluster_dump, is_for_primary};
-use super::wal::Replaying;
+use super::wal::{Offer, Replaying};
 use super::{
     Result, VolumeDone, Volumes, blocking, failed, file_count, losses, named_node, planned,
     replaced_files, seconds, size,
@@ -78,13 +78,13 @@ impl Method {
     fn plan(
         state: &State,
         request: &VolumeRestore,
-        opened: &Opened,
+        offer: &Offer,
         operation: &Operation,
     ) -> Result<Self> {
-        if let Some(replaying) = Replaying::plan(state, request, opened, operation)? {
+        if let Some(replaying) = Replaying::plan(state, request, offer, operation)? {
             return Ok(Self::Replay(Box::new(replaying)));
         }
-        let loading = Loading::plan(state, request, opened, operation)?;
+        let loading = Loading::plan(state, request, &offer.opened, operation)?;
         Ok(loading.map(Box::new).map_or(Self::Unpack, Self::Load))
     }
 
@@ -143,8 +143,12 @@ impl Volumes {
     pub(crate) async fn restore_opened(
         &self,
         request: &VolumeRestore,
-        mut opened: Opened,
+        offer: impl Into<Offer>,
     ) -> Result<VolumeDone> {
+        let Offer {
+            mut opened,
+            physical,
+        } = offer.into();
         check_whole(&opened)?;
         let is_for_primary = is_for_primary(&*self.current().await, request, &opened);
         if is_for_primary && request.load.is_none() && !opened.is_replayed() {
@@ -156,13 +160,15 @@ impl Volumes {
                     "this backup contains files, not a dump: restore it without --load and --load-with",
                 ))
             }
-            _ if request.is_rehearsal => Box::pin(self.rehearse(request, opened)).await,
+            _ if request.is_rehearsal => {
+                Box::pin(self.rehearse(request, Offer { opened, physical })).await
+            }
             Some(pair) if Dump::is_pair(pair) => Err(failed(format_args!(
                 "--load {pair} would first delete all databases of the running task: use --load-with {pair}"
             ))),
             _ if is_for_primary => Box::pin(self.load_primary(request, opened)).await,
             Some(command) => Box::pin(self.load(request, command, opened)).await,
-            None => Box::pin(self.replace(request, opened)).await,
+            None => Box::pin(self.replace(request, Offer { opened, physical })).await,
         }
     }
 
@@ -212,16 +218,18 @@ impl Volumes {
         })
     }
 
-    async fn replace(&self, request: &VolumeRestore, opened: Opened) -> Result<VolumeDone> {
-        let (name, origin) = (&request.name, opened.origin());
+    async fn replace(&self, request: &VolumeRestore, offer: Offer) -> Result<VolumeDone> {
+        let (name, origin) = (&request.name, offer.opened.origin());
         let state = &*self.free(name).await?;
         let target = request.node.as_deref().map(|it| named_node(state, it));
         let plan = plan_restore(state, name, target.transpose()?)?;
         let mut operation = new_operation(plan, request.max_stop)?;
-        operation.data = opened
+        operation.data = offer
+            .opened
             .data(state, name)
             .filter(|_| schema::tracks_data(state));
-        let method = Method::plan(state, request, &opened, &operation)?;
+        let method = Method::plan(state, request, &offer, &operation)?;
+        let opened = offer.opened;
         let mut node = self.connect(&planned(operation.target.as_ref())?).await?;
         let found = node.ask(any_copy(name, Kind::Measure(NOTHING))).await?;
         let hostname = node.hostname.clone();
@@ -343,8 +351,8 @@ impl Volumes {
         })
     }
 
-    async fn rehearse(&self, request: &VolumeRestore, opened: Opened) -> Result<VolumeDone> {
-        let (origin, began) = (opened.origin(), Instant::now());
+    async fn rehearse(&self, request: &VolumeRestore, offer: Offer) -> Result<VolumeDone> {
+        let (origin, began) = (offer.opened.origin(), Instant::now());
         let state = &*self.current().await;
         let target = request.node.as_deref().map(|it| named_node(state, it));
         let mut plan = plan_verify(state, &request.name, target.transpose()?)?;
@@ -352,7 +360,8 @@ impl Volumes {
             plan.volumes = vec![format!("{}{}", request.name, Operation::DEFAULT_TEST)];
         }
         let operation = new_operation(plan, request.max_stop)?;
-        let method = Method::plan(state, request, &opened, &operation)?;
+        let method = Method::plan(state, request, &offer, &operation)?;
+        let opened = offer.opened;
         let mut node = self.connect(&planned(operation.target.as_ref())?).await?;
         let driven = self.begin(operation).await?;
         let work = async {

@@ -20,8 +20,9 @@ use swarmlet_proto::v1::volume_progress::Kind;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::differences::{check_whole, open_pair, open_stored};
-use super::opened::{Opened, open};
+use super::opened::open;
 use super::primary::ClientInput;
+use super::wal::Offer;
 use super::{
     Latest, Result, VolumeBackup, VolumeDone, VolumeError, VolumeMove, VolumeRestore, Volumes,
     blocking, failed, losses,
@@ -246,8 +247,9 @@ async fn restore(volumes: Volumes, mut link: Link) -> Result<v1::VolumeDone> {
 async fn use_backup(
     volumes: &Volumes,
     asked: &v1::RestoreVolumeRequest,
-    opened: Opened,
+    offer: impl Into<Offer>,
 ) -> Result<VolumeDone> {
+    let Offer { opened, physical } = offer.into();
     check_whole(&opened)?;
     if let Some(client) = volumes.client.as_ref().filter(|_| asked.is_export) {
         return volumes.export(opened, client).await;
@@ -271,7 +273,9 @@ async fn use_backup(
         replace: asked.replace,
         max_stop: Duration::from_millis(asked.max_stop_ms),
     };
-    volumes.restore_opened(&request, opened).await
+    volumes
+        .restore_opened(&request, Offer { opened, physical })
+        .await
 }
 
 /// Takes the state that the user has named. Without one, lost data gets its latest state.
@@ -281,7 +285,7 @@ async fn restore_stored(
     given: Location,
     asked: &v1::RestoreVolumeRequest,
 ) -> Result<VolumeDone> {
-    let consume = |opened| use_backup(volumes, asked, opened);
+    let consume = |offer: Offer| use_backup(volumes, asked, offer);
     if let Some(at) = asked.at {
         let target = match at {
             At::TimeMs(time) => Target::Time(Timestamp(time)),

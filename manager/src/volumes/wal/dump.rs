@@ -17,7 +17,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::bases::{ARCHITECTURE, IMAGE};
 use super::objects::ReplayError;
-use super::physical::{Outcome, Physical};
+use super::physical::{Offer, Outcome, Physical};
 use super::replay::{Labels, Replay, Replayed, Replayer};
 use super::scripts::unlogged_tables;
 use crate::random;
@@ -85,7 +85,7 @@ impl Volumes {
         &self,
         replay: &Replay,
         wanted: Way,
-        consume: impl Fn(Opened) -> F,
+        consume: impl Fn(Offer) -> F,
     ) -> Replayed<(VolumeDone, Way)>
     where
         F: Future<Output = Result<VolumeDone>>,
@@ -124,7 +124,7 @@ impl Volumes {
         replay: &Replay,
         base: &Header,
         physical: Option<Physical>,
-        consume: impl FnOnce(Opened) -> F,
+        consume: impl FnOnce(Offer) -> F,
     ) -> Replayed<VolumeDone>
     where
         F: Future<Output = Result<VolumeDone>>,
@@ -138,7 +138,6 @@ impl Volumes {
         };
         let opened = Opened {
             header: Some(replay.dump_header(base)),
-            physical,
             content: Box::new(dump),
         };
         let mut outcome = Ok(None);
@@ -158,7 +157,7 @@ impl Volumes {
             std::future::pending().await
         };
         let consumed = tokio::select! {
-            consumed = Box::pin(consume(opened)) => consumed,
+            consumed = Box::pin(consume(Offer { opened, physical })) => consumed,
             never = produce => never,
         };
         let (unlogged, mut done) = (outcome?, consumed?);

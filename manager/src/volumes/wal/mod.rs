@@ -30,7 +30,8 @@ use swarmlet_proto::beat;
 use tokio::time::sleep;
 use tokio_util::task::AbortOnDropHandle;
 
-pub(super) use physical::{Physical, Replaying};
+pub(crate) use physical::Offer;
+pub(super) use physical::Replaying;
 pub(crate) use restore::Latest;
 
 use super::{Result, Volumes};

@@ -22,6 +22,19 @@ use crate::volumes::{Result, VolumeError, VolumeRestore, Volumes, failed, planne
 /// An empty server has more. Fewer mean that another mount covers `PGDATA`.
 const MIN_FILES: u64 = 300;
 
+/// What a restore may use: a backup or a dump, or else the files of the replay that would make that dump.
+pub(crate) struct Offer {
+    pub(in crate::volumes) opened: Opened,
+    pub(in crate::volumes) physical: Option<Physical>,
+}
+
+impl From<Opened> for Offer {
+    fn from(opened: Opened) -> Self {
+        let physical = None;
+        Self { opened, physical }
+    }
+}
+
 /// The offer of a replay's files. Clones share the outcome.
 #[derive(Clone)]
 pub(in crate::volumes) struct Physical {
@@ -107,14 +120,17 @@ impl Replaying {
     pub(in crate::volumes) fn plan(
         state: &State,
         request: &VolumeRestore,
-        opened: &Opened,
+        Offer {
+            opened,
+            physical: files,
+        }: &Offer,
         operation: &Operation,
     ) -> Result<Option<Self>> {
         let name = &request.name;
         let applies = request.load_with.is_none()
             && opened.data(state, name).is_some()
             && MemberVolumes::of(state, name).is_none();
-        let Some(offer) = opened.physical.clone().filter(|_| applies) else {
+        let Some(offer) = files.clone().filter(|_| applies) else {
             return Ok(None);
         };
         let labels = &offer.labels;

@@ -18,10 +18,10 @@ use tokio::time::timeout;
 
 use super::dump::Way;
 use super::objects::{Archives, ReplayError};
+use super::physical::Offer;
 use super::replay::Replay;
 use super::scripts::{Container, QUERY_STALL, lost_slots, unlogged_tables};
 use crate::volumes::driver::new_operation;
-use crate::volumes::opened::Opened;
 use crate::volumes::{Result, VolumeDone, VolumeError, Volumes, blocking, failed};
 
 /// Each attempt may download a base, while the database is down.
@@ -42,7 +42,7 @@ impl Volumes {
         asked: &v1::RestoreVolumeRequest,
         target: Target,
         (prefix, key): (&Location, &Key),
-        consume: impl Fn(Opened) -> F,
+        consume: impl Fn(Offer) -> F,
     ) -> Result<VolumeDone>
     where
         F: Future<Output = Result<VolumeDone>>,
@@ -111,7 +111,7 @@ impl Volumes {
         name: &str,
         (prefix, key): (&Location, &Key),
         dump: Option<&Saved>,
-        consume: impl Fn(Opened) -> F,
+        consume: impl Fn(Offer) -> F,
     ) -> Result<Latest>
     where
         F: Future<Output = Result<VolumeDone>>,
@@ -245,7 +245,7 @@ impl Volumes {
             recovery,
             (self.key)(&self.raft.state())?,
         );
-        let read = |mut opened: Opened| {
+        let read = |Offer { mut opened, .. }| {
             blocking(move || {
                 io::copy(&mut opened.content, &mut io::sink())
                     .map(|_| VolumeDone::default())
