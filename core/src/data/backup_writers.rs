@@ -1,7 +1,7 @@
 //! Keeps apart the backups of clusters with one identifier: a recovered cluster, and a predecessor that still runs.
 //!
 //! A *writer* is named by the time of its last disaster recovery, or by zero. What was written before that time is its
-//! inheritance. A recovered writer claims all that it writes, so the rest is of its predecessor, whatever version that runs.
+//! inheritance. A recovered writer claims all that it writes, so unclaimed objects belong to its predecessor of any version.
 //!
 //! ```text
 //! PREFIX/CLUSTER-ID/TIME/by-WRITER                  the claim of a set

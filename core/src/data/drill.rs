@@ -110,8 +110,8 @@ fn through_mesh(service: &Service) -> Option<Command> {
     })
 }
 
-/// Removes from the specification that a node gets whatever leads out of a drill. The service keeps
-/// it, so that its Compose file can be deployed as it is.
+/// Removes each way out of a drill from the specification that a node gets. The service keeps
+/// these settings, so that its Compose file can be deployed as it is.
 pub(crate) fn confine(spec: &mut TaskSpec) {
     if leads_outside(spec) {
         spec.networks.clear();

@@ -23,7 +23,7 @@
 //!
 //! | event | effect |
 //! |---|---|
-//! | the leader changes | the new one uploads once, because it does not know what is there |
+//! | the leader changes | the new one uploads once, because it does not know the stored state |
 //! | the destination fails, or its mount is gone | the leader keeps trying; `doctor` and a notification say so |
 //! | all is lost during a deployment | the version before it returns; once a migration has completed, the deployment continues |
 //! | two clusters have written in the last days | a new host asks the user to name the folder of one |
@@ -58,9 +58,9 @@ pub struct StoredState {
     pub time: Timestamp,
     /// The id of the cluster, as it stands in the name.
     pub cluster: String,
-    /// Its object.
+    /// The sealed backup.
     pub object: Location,
-    /// Its set; `None` for a latest state.
+    /// The set that contains the backup; `None` for a latest state.
     pub set: Option<Location>,
 }
 

@@ -71,7 +71,7 @@ pub struct LatestState {
     /// Why a newer state cannot be stored; empty if it can.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub state_failure: String,
-    /// The same for new images.
+    /// Why new images cannot be stored; empty if they can.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub image_failure: String,
     /// The latest state from which this cluster was restored on a new host; empty for any other beginning.

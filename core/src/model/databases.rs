@@ -68,7 +68,7 @@ impl Database {
         self.pair
     }
 
-    /// The same for the database of this [name](Self::name).
+    /// The built-in dump and load of the database with this [name](Self::name).
     pub(crate) fn pair_of(name: &str) -> Option<&'static str> {
         KNOWN.iter().find(|known| known.name == name)?.pair
     }

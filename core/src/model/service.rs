@@ -112,7 +112,7 @@ pub struct Service {
 /// How far the repetition of a service's steps, or of a migration service, has got.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum StepRepeat {
-    /// Its databases are not back yet.
+    /// The service's databases are not back yet.
     Undecided,
     /// They were too old, and the steps have started again.
     Running,

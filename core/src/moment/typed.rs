@@ -56,7 +56,7 @@ pub enum UnclearTime {
     AmbiguousZone {
         /// As it was typed.
         zone: String,
-        /// Its meanings, as a list.
+        /// The offsets that the abbreviation may mean, as a list.
         offsets: String,
     },
     /// The clocks of this zone skip or repeat the time.

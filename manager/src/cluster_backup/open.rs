@@ -35,7 +35,7 @@ pub struct Backup {
     pub state: State,
     /// When the backup was made.
     pub time: Timestamp,
-    /// Its set, or the folder of a latest state, if it was found below a prefix.
+    /// The set or the folder of a latest state, if the backup was found below a prefix.
     pub set: Option<Location>,
     /// Its file or object, unless the client has sent it.
     pub(crate) object: Option<Location>,

@@ -39,7 +39,7 @@ pub struct Origin {
 pub struct Inheritance {
     /// The new archive.
     pub archive: ArchiveId,
-    /// Its cursor, at the segment of the fork.
+    /// Where archiving continues: at the segment of the fork.
     pub cursor: WalCursor,
     /// The history file to store first, with its content.
     pub history: (Fork, String),
@@ -168,7 +168,7 @@ impl Catalog {
 }
 
 impl Recovery {
-    /// The same replay, from the base that has the files. [`home`](Self::home) says where its objects are.
+    /// An equivalent replay that begins with the base that has the files. [`home`](Self::home) says where its objects are.
     #[must_use]
     pub fn whole(&self) -> Self {
         let Some(parent) = self.parent.as_deref().map(Self::whole) else {

@@ -414,7 +414,7 @@ impl<'a> Database<'a> {
             .or_else(|| unhealthy().filter(|_| self.is_served))
     }
 
-    /// The same, but a server without a health check must also listen.
+    /// Why a repetition cannot start yet. A server without a health check is healthy before it listens.
     fn not_listening(&self, state: &'a State, now: Timestamp) -> Option<String> {
         let mut tasks = state.tasks_of(&self.owner.id);
         let is_starting = tasks.any(|task| {

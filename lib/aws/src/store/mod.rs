@@ -233,7 +233,7 @@ impl Store {
         Ok(self.sets_and_states(location).await?.0)
     }
 
-    /// The same sets, and the [states of clusters](latest_state::stored) in and between them.
+    /// The backup sets below a prefix, and the [states of clusters](latest_state::stored) in and between them.
     pub async fn sets_and_states(
         &self,
         location: &Location,

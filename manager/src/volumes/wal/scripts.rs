@@ -108,7 +108,7 @@ pub(super) fn unlogged_tables(outputs: &[&str]) -> Option<String> {
         .map(|names| format!("These unlogged tables come back empty: {names}."))
 }
 
-/// The same for replication slots, which are neither in a base nor in the WAL.
+/// A warning that names the replication slots, which are neither in a base nor in the WAL.
 pub(super) fn lost_slots(outputs: &[&str]) -> Option<String> {
     listed(outputs, "slot").map(|names| {
         format!("These replication slots are not restored, so their readers need a new copy of the data: {names}.")
