@@ -356,6 +356,15 @@ impl WalStatus {
         self.cursor = Some(cursor);
     }
 
+    /// How a new archive continues a physical restore. The origin stays in the data, but counts only until the first gap:
+    /// a second archive from there would include the WAL that has ended the first.
+    #[must_use]
+    pub fn inheritance(&self, probe: &Probe, begun: &WalCursor) -> Option<Inheritance> {
+        let mut gap = self.gap.iter().zip(probe.origin);
+        let follows_gap = gap.any(|(gap, origin)| gap.at >= origin.replayed_at);
+        probe.inherit(begun).filter(|_| !follows_gap)
+    }
+
     /// Ends the archive. The next check begins another one.
     pub fn close(&mut self, gap: Option<&str>, now: Timestamp) {
         let had_base = std::mem::take(&mut self.has_base);

@@ -71,8 +71,7 @@ impl FromStr for Origin {
 
 impl Probe {
     /// How to begin the archive that [`begin`](Self::begin) names, if the database still has all WAL since its restore.
-    #[must_use]
-    pub fn inherit(&self, begun: &WalCursor) -> Option<Inheritance> {
+    pub(super) fn inherit(&self, begun: &WalCursor) -> Option<Inheritance> {
         let origin = self.own_origin()?;
         let (archive, (&parent, &position)) = (
             ArchiveId::parse(&begun.archive)?,

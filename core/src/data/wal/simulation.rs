@@ -172,7 +172,7 @@ impl World {
 
     fn begin(&mut self, probe: &Probe) -> WalCursor {
         let begun = probe.begin(Timestamp(0), self.now);
-        let Some(heir) = probe.inherit(&begun) else {
+        let Some(heir) = self.status.inheritance(probe, &begun) else {
             return begun;
         };
         for object in [Object::History(heir.history.0)]
@@ -396,13 +396,22 @@ fn event() -> impl Strategy<Value = Event> {
     ]
 }
 
-proptest! {
-    #[test]
-    fn each_reachable_time_has_the_wal_of_that_time(events in proptest::collection::vec(event(), 1..50)) {
+fn simulate(cases: u32) {
+    proptest!(ProptestConfig::with_cases(cases), |(events in proptest::collection::vec(event(), 1..50))| {
         let mut world = World { now: Timestamp(1_800_000_000_000), ..World::default() };
         for event in [Event::Restore, Event::Base].into_iter().chain(events) {
             world.play(event);
             world.check();
         }
-    }
+    });
+}
+
+#[test]
+fn each_reachable_time_has_the_wal_of_that_time() {
+    simulate(48);
+}
+
+#[test]
+fn slow_each_reachable_time_has_the_wal_of_that_time_in_many_more_histories() {
+    simulate(2_000);
 }

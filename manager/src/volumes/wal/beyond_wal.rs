@@ -25,7 +25,8 @@ impl Archiver {
 
     /// Begins an archive at a cursor, or at the fork of a physical restore.
     pub(super) async fn begin(&self, probe: &Probe, mut cursor: WalCursor) -> Result<()> {
-        if let Some(heir) = probe.inherit(&cursor).filter(|_| !self.follows_gap(probe)) {
+        let inheritance = self.status().inheritance(probe, &cursor);
+        if let Some(heir) = inheritance {
             let (key, (fork, history)) = (
                 (self.volumes.key)(&self.volumes.raft.state())?,
                 heir.history,
@@ -40,12 +41,6 @@ impl Archiver {
         }
         self.status().cursor = Some(cursor);
         Ok(())
-    }
-
-    /// The origin stays in the data. A second archive from there would include the WAL that has ended the first.
-    fn follows_gap(&self, probe: &Probe) -> bool {
-        let gap = self.status().gap.clone().zip(probe.origin);
-        gap.is_some_and(|(gap, origin)| gap.at >= origin.replayed_at)
     }
 
     /// Stores the configuration files if they have changed. A failure must not hold up the WAL: the next check tries again.
