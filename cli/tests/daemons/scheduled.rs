@@ -155,12 +155,9 @@ fn sets_expire_only_after_a_success_and_failures_are_shown() {
     wait_for_good_set(&cluster, 0);
     cluster.ok(0, &run);
     assert_eq!(sets(&cluster, 0, ""), ["complete"]);
-    assert_eq!(
-        std::fs::read_dir(directory.path().join(own))
-            .unwrap()
-            .count(),
-        1
-    );
+    let folders = std::fs::read_dir(directory.path().join(own)).unwrap();
+    let names = folders.map(|folder| folder.unwrap().file_name().into_string().unwrap());
+    assert_eq!(names.filter(|name| !name.starts_with("state-")).count(), 1);
 }
 
 #[test]
