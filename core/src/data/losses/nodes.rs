@@ -130,7 +130,7 @@ fn removed(state: &State, volume: &Volume, node: &Node, replicated: &BTreeSet<St
         );
         return LossKind::Note.of(name, text);
     }
-    let advice = volumes::backup_advice(state, name)
+    let advice = volumes::advice_without_host(state, name)
         .unwrap_or_else(|| format!("restore a backup with `swarmlet volume restore {name} FILE`"));
     let text = format!(
         "volume {name} was on {host}: to keep all its data, join that host again; if the host is lost, {advice}"

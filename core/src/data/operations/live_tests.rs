@@ -3,8 +3,11 @@ use super::tests::{settle, world};
 use super::{plan_backup, running_user};
 use crate::backup_schedule::{self, Settings, planned, recorded_backup};
 use crate::command::Command;
-use crate::model::{BackupMethod, BackupNote, LastBackup, ServiceSpec, TaskState, Timestamp};
+use crate::model::{
+    BackupMethod, BackupNote, LastBackup, NodeState, ServiceSpec, TaskState, Timestamp,
+};
 use crate::testing::{World, node_id};
+use crate::volumes::remedy;
 
 fn mark(spec: &mut ServiceSpec) {
     spec.labels
@@ -100,6 +103,26 @@ fn the_schedule_has_the_last_backup_of_a_shared_volume() {
         recorded_backup(&world.state, "data").unwrap().at.0
     };
     assert_eq!([5, 7, 6].map(|at| note(&mut world, at)), [5, 7, 7]);
+}
+
+#[test]
+fn a_lost_volume_with_driver_options_is_removed_before_its_restore() {
+    let mut world = world(|spec| {
+        let driver = &mut spec.task.containers[0].mounts[0].options.volume.driver;
+        let options = [("type", "none"), ("o", "bind"), ("device", "/srv/data")];
+        driver.options = options.map(|(key, it)| (key.into(), it.into())).into();
+    });
+    world.ok(Command::NoteBackup(Box::new(BackupNote {
+        volume: "data".to_owned(),
+        data: world.state.volume("data").unwrap().data(),
+        backup: LastBackup::default(),
+    })));
+    let restore = "wait until its service runs, and restore its backup";
+    assert!(remedy(&world.state, "data", None).starts_with(restore));
+    world.node_is(1, NodeState::Down);
+    let advice = remedy(&world.state, "data", None);
+    let expected = format!("run `swarmlet volume rm data`; then {restore}");
+    assert!(advice.starts_with(&expected), "{advice}");
 }
 
 #[test]

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use super::{Presence, hostnames, is_in_doubt, is_recorded, newer_host, presence};
 use crate::backup_schedule;
 use crate::model::{Node, NodeId, Returning, Volume};
+use crate::operations::live::is_mounted;
 use crate::primary::other_copies_of;
 use crate::rules::members::MemberVolumes;
 use crate::rules::{AGREEING_STAMPS, is_in_force, stamps, volume::user};
@@ -22,7 +23,18 @@ pub fn backup_advice(state: &State, name: &str) -> Option<String> {
         Some(_) => format!(
             "only if the data of all members is lost, stop their clients, start the members with empty volumes, and {restore}"
         ),
+        None if is_mounted(state, name) => format!("wait until its service runs, and {restore}"),
         None => restore,
+    })
+}
+
+/// Like [`backup_advice`], for a volume whose host is lost.
+pub(crate) fn advice_without_host(state: &State, name: &str) -> Option<String> {
+    let restore = backup_advice(state, name)?;
+    // Only a running task can take the backup, and the record keeps all tasks on the lost host.
+    Some(match is_mounted(state, name) {
+        true => format!("run `swarmlet volume rm {name}`; then {restore}"),
+        false => restore,
     })
 }
 
@@ -87,14 +99,15 @@ pub fn hinders_removal(state: &State, name: &str, node: &NodeId) -> Option<Strin
 
 /// The ways to the data of a volume that tasks cannot use. `other` is the way without a backup, if there is one.
 pub(crate) fn remedy(state: &State, name: &str, other: Option<&str>) -> String {
+    let node = state.volume(name).and_then(|it| state.node(&it.node));
     let backup = match returning(state, name) {
         Some(it) => Some(format!(
             "wait while the cluster restores it from its backup in {}",
             it.set
         )),
-        None => backup_advice(state, name),
+        None if node.is_some_and(Node::is_ready) => backup_advice(state, name),
+        None => advice_without_host(state, name),
     };
-    let node = state.volume(name).and_then(|it| state.node(&it.node));
     if node.is_some_and(|node| !node.is_ready() && node.rebooting_since().is_some()) {
         return "wait until that host has rebooted; if it does not return, see `swarmlet doctor`"
             .to_owned();

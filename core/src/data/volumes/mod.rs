@@ -46,6 +46,7 @@ mod tests;
 
 use std::collections::BTreeSet;
 
+pub(crate) use advice::advice_without_host;
 pub use advice::{backup_advice, hinders_removal};
 pub(crate) use advice::{choices, doubt, is_replicated, remedy};
 pub(crate) use drivers::check_drivers;
