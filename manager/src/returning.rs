@@ -99,7 +99,10 @@ impl Failures {
         for (service, next) in repeated_steps::next(state, &done.data_times, now) {
             let name = service.spec.name.clone();
             match next {
-                NextRepeat::Propose(_) => progress.awaited_steps.insert(name, String::new()),
+                NextRepeat::Propose(_) => {
+                    let reason = "its migrations are being checked".to_owned();
+                    progress.awaited_steps.insert(name, reason)
+                }
                 NextRepeat::Wait(reason) => progress.awaited_steps.insert(name, reason),
                 NextRepeat::Fail(reason) => progress.failed_steps.insert(name, reason),
             };

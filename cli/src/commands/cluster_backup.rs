@@ -238,7 +238,8 @@ async fn wait_for_migrations(is_new_host: bool, client: &Client) -> Result<()> {
     loop {
         let progress = repeat(&list).await?;
         let awaited = progress.awaited_steps.iter();
-        let awaited = awaited.map(|(name, why)| format!("service {name} waits: {why}"));
+        let awaited = awaited
+            .map(|(name, why)| format!("service {name} waits, and continues by itself: {why}"));
         let mut errors = Vec::from_iter(
             progress
                 .missing
@@ -267,7 +268,9 @@ async fn wait_for_migrations(is_new_host: bool, client: &Client) -> Result<()> {
         for text in &progress.unsaved {
             message::lines(&format!("warning: tasks wait, because {text}"));
         }
-        errors.extend(awaited.filter(|_| is_late));
+        if is_late || !errors.is_empty() {
+            errors.extend(awaited);
+        }
         errors.iter().for_each(|text| message::lines(text));
         ensure!(
             errors.is_empty(),

@@ -33,6 +33,11 @@ pub(crate) struct DatabaseServer<'a> {
 }
 
 impl DatabaseServer<'_> {
+    /// Whether it is a store whose data has neither a schema to migrate nor accounts.
+    pub(crate) fn is_cache(&self) -> bool {
+        matches!(self.database, "Redis" | "Valkey")
+    }
+
     /// Whether the two would be two servers if they had one directory. A presumed server is one only next to its copy.
     pub(crate) fn rivals(&self, other: &Self) -> bool {
         let [own, theirs] = [self, other].map(|server| match server.database {

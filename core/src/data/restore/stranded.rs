@@ -7,7 +7,6 @@ use crate::backup_schedule;
 use crate::images::backups::{in_use, returning};
 use crate::images::copies_of;
 use crate::model::{NAMESPACE_LABEL, Node, NodeState, Service, Timestamp, Volume};
-use crate::operations::live::is_mounted;
 use crate::rules::members::{backup_name, is_returning};
 use crate::state::State;
 use crate::{host_paths, stacks, volumes, wal};
@@ -52,11 +51,7 @@ pub fn stranded(state: &State) -> Stranded {
         let node = state.node(&volume.node);
         found.may_return |= node.is_some_and(|node| node.status.state == NodeState::Unknown);
         let empty = format!("to start with an empty volume, run `swarmlet volume rm {name}`");
-        let text = match volumes::backup_advice(state, name) {
-            Some(restore) if is_mounted(state, name) => format!(
-                "volume {name} has driver options, so only a running task can take its backup: {empty}; once its \
-                 service runs, {restore}"
-            ),
+        let text = match volumes::advice_without_host(state, name) {
             Some(restore) => format!("volume {name} of {host} is not restored: {restore}; {empty}"),
             None => format!(
                 "volume {name} is only on {host}, which has not reconnected, and has no backup: {empty}"
@@ -90,7 +85,10 @@ pub fn newer_secrets(state: &State, volume: &str, dumped_at: Timestamp) -> Optio
     let mut services = state
         .services()
         .filter(|service| service.needs_volume(volume));
-    let database = services.find(|service| !service.spec.database_servers().is_empty())?;
+    let database = services.find(|service| {
+        let mut servers = service.spec.database_servers().into_iter();
+        servers.any(|server| !server.is_cache())
+    })?;
     let names = |service: &Service| {
         let containers = service.spec.task.containers.iter();
         let used = containers.flat_map(|container| &container.secrets);

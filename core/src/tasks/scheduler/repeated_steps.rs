@@ -40,9 +40,6 @@ use crate::rules::members::{backup_name, is_returning};
 use crate::rules::work::is_one_time;
 use crate::state::State;
 
-/// Stores that no step migrates. Losing one of them repeats nothing.
-const CACHES: [&str; 2] = ["Redis", "Valkey"];
-
 /// How long a running server gets to open a TCP port. It may have only a Unix socket.
 const LISTEN_WITHIN: Duration = Duration::from_secs(60);
 
@@ -126,8 +123,9 @@ pub(crate) fn holds_back(state: &State, service: &Service) -> Option<String> {
     let failure = failure(state, cause, state.time());
     Some(failure.unwrap_or_else(|| {
         format!(
-            "the restored database may lack the migrations of service {}; if it does, they run again first",
-            cause.spec.name
+            "the restored database may lack the migrations of service {name}; if it does, they run again first: to \
+             follow them, run `swarmlet service logs {name}`",
+            name = cause.spec.name
         )
     }))
 }
@@ -360,7 +358,7 @@ fn needed_by<'a>(state: &'a State, service: &'a Service) -> BTreeSet<&'a str> {
 
 fn servers(owner: &Service) -> Vec<Database<'_>> {
     let servers = owner.spec.database_servers().into_iter();
-    let servers = servers.filter(|server| !CACHES.contains(&server.database));
+    let servers = servers.filter(|server| !server.is_cache());
     let databases = servers.map(|server| Database {
         owner,
         mount: server.mount,
