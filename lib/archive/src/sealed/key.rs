@@ -24,7 +24,9 @@ pub struct Key(pub(super) Vec<Identity>);
 
 /// The text contains no key. The message does not repeat the text, which may be a mistyped secret.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-#[error("this is not a backup key: expected one line that starts with AGE-SECRET-KEY-1")]
+#[error(
+    "this is not a backup key, or it has a typo or is cut off: expected one whole line that starts with AGE-SECRET-KEY-1"
+)]
 pub struct InvalidKey;
 
 impl Key {
