@@ -198,10 +198,10 @@ GROUPS = (
     Group(
         "more-cases",
         ("simulated",),
-        named("retries::", "deployments::"),
+        named("retries::", "deployments::", "placement::", "properties::"),
         load=Load.BACKGROUND,
         threads=2,
-        environment={"PROPTEST_CASES": "96"},
+        environment={"PROPTEST_CASES": "128"},
     ),
     Group(
         "slow",

@@ -151,7 +151,7 @@ fn check_limits(simulation: &Simulation) -> Result<(), TestCaseError> {
 }
 
 proptest! {
-    #![proptest_config(cases::config(128))]
+    #![proptest_config(cases::config(24))]
 
     /// Whatever is created and scaled, no resource is given out twice and no limit exceeded;
     /// and who waits could not have been placed.
@@ -276,7 +276,7 @@ fn is_even(counts: &[usize]) -> bool {
 }
 
 proptest! {
-    #![proptest_config(cases::config(48))]
+    #![proptest_config(cases::config(16))]
 
     /// However tasks came to be where they are, a rebalance ends, moves no more than it may,
     /// never has fewer tasks running than there should be, and leaves nothing to move.

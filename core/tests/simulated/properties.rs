@@ -365,7 +365,7 @@ fn heal(simulation: &mut Simulation) {
 }
 
 proptest! {
-    #![proptest_config(cases::config(96))]
+    #![proptest_config(cases::config(24))]
 
     #[test]
     fn faults_break_nothing_and_pass(

@@ -62,7 +62,7 @@ fn features_and_faults_meet_and_the_promises_hold() {
         return;
     }
     // The next test plays all of them.
-    Search::run(0..runs(RUNS / 2)).report();
+    Search::run(0..runs(RUNS / 4)).report();
 }
 
 #[test]
