@@ -128,16 +128,20 @@ pub fn prefix_of(given: &Location) -> Option<Location> {
     if prefix.is_empty() { "/" } else { prefix }.parse().ok()
 }
 
-/// The last state of an earlier incarnation that has run next to the one of `newest`. Only the user knows which of the two
-/// was a test.
+/// The last states of an original and of its restored cluster, if they have run next to each other and one of them has
+/// written last. Only the user knows which of the two serves.
 #[must_use]
-pub fn rival<'a>(stored: &'a [StoredState], newest: &StoredState) -> Option<&'a StoredState> {
-    let (_, began, _) = parse(newest.object.name())?;
-    stored.iter().find(|other| {
-        parse(other.object.name()).is_some_and(|(cluster, incarnation, time)| {
-            let overlaps = incarnation < began && time.0 > began;
-            cluster == newest.cluster && overlaps && newest.time.since(time) < SILENT_AFTER
-        })
+pub fn rivals<'a>(stored: &'a [StoredState], cluster: &str) -> Option<[&'a StoredState; 2]> {
+    let own = stored.iter().filter(|state| state.cluster == cluster);
+    let mut states = own.filter_map(|state| Some((parse(state.object.name())?.1, state)));
+    let newest = states.next()?;
+    let mut lately = states.filter(|other| newest.1.time.since(other.1.time) < SILENT_AFTER);
+    lately.find_map(|other| {
+        let [(earlier, original), (began, restored)] = match other.0 < newest.0 {
+            true => [other, newest],
+            false => [newest, other],
+        };
+        (earlier < began && original.time.0 > began).then_some([original, restored])
     })
 }
 

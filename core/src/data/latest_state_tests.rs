@@ -176,7 +176,8 @@ fn the_user_chooses_between_two_clusters_that_have_both_written_lately() {
     for (production, newest, is_rival) in [
         ("20270101T000000Z", "20270102T120000Z", false),
         ("20270102T060000Z", "20270102T120000Z", true),
-        ("20270102T180000Z", "20270102T120000Z", false),
+        ("20270102T180000Z", "20270102T120000Z", true),
+        ("20270109T180000Z", "20270102T120000Z", false),
         ("20270102T060000Z", "20270109T120000Z", false),
     ] {
         let names = [
@@ -184,7 +185,9 @@ fn the_user_chooses_between_two_clusters_that_have_both_written_lately() {
             format!("{spare}/{newest}.backup"),
         ];
         let stored = stored(&prefix(), &entries(&[&names[0], &names[1]]), &[]);
-        assert_eq!(rival(&stored, &stored[0]).is_some(), is_rival, "{names:?}");
+        let found = rivals(&stored, "id").map(|both| both.map(|state| state.object.clone()));
+        let expected = names.each_ref().map(|name| prefix().join(name));
+        assert_eq!(found, is_rival.then_some(expected), "{names:?}");
         assert_eq!(
             prefix_of(&stored[0].folder().parse().unwrap()),
             Some(prefix())

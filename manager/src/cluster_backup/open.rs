@@ -137,14 +137,15 @@ impl Backup {
                 read => read?,
             };
             let is_unnamed = running.is_none() && above.is_none();
-            if let Some(other) = latest_state::rival(&stored, newest).filter(|_| is_unnamed) {
+            let rivals = latest_state::rivals(&stored, &newest.cluster);
+            if let Some([original, restored]) = rivals.filter(|_| is_unnamed) {
                 return Err(Unopened::Other(format!(
                     "this cluster was restored once before, and the original went on running: specify {} for the \
                      original (last changed at {}), or {} for the restored one ({})",
-                    other.folder(),
-                    other.time,
-                    newest.folder(),
-                    newest.time
+                    original.folder(),
+                    original.time,
+                    restored.folder(),
+                    restored.time
                 )));
             }
             backup.set = newest.folder().parse().ok();
@@ -244,9 +245,10 @@ impl Backup {
                 continue;
             };
             if is_mounted(&self.state, &name) {
+                let release = swarmlet_core::volumes::release_advice(&self.state, &name);
                 self.manual.insert(
                     name.clone(),
-                    format!("it has driver options, so only a running task can take its backup: run `swarmlet volume rm {name}`; once its service runs, run `{restore}`"),
+                    format!("it has driver options, so only a running task can take its backup: {release}; once its service runs, run `{restore}`"),
                 );
                 continue;
             }

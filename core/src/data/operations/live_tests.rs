@@ -121,7 +121,9 @@ fn a_lost_volume_with_driver_options_is_removed_before_its_restore() {
     assert!(remedy(&world.state, "data", None).starts_with(restore));
     world.node_is(1, NodeState::Down);
     let advice = remedy(&world.state, "data", None);
-    let expected = format!("run `swarmlet volume rm data`; then {restore}");
+    let expected = format!(
+        "make sure that its new host has /srv/data, and run `swarmlet volume rm data`; then {restore}"
+    );
     assert!(advice.starts_with(&expected), "{advice}");
 }
 

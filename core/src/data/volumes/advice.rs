@@ -31,11 +31,23 @@ pub fn backup_advice(state: &State, name: &str) -> Option<String> {
 /// Like [`backup_advice`], for a volume whose host is lost.
 pub(crate) fn advice_without_host(state: &State, name: &str) -> Option<String> {
     let restore = backup_advice(state, name)?;
-    // Only a running task can take the backup, and the record keeps all tasks on the lost host.
     Some(match is_mounted(state, name) {
-        true => format!("run `swarmlet volume rm {name}`; then {restore}"),
+        true => format!("{}; then {restore}", release_advice(state, name)),
         false => restore,
     })
+}
+
+/// How to get a task for a volume with driver options whose host is lost. Only a running task can take its backup.
+#[must_use]
+pub fn release_advice(state: &State, name: &str) -> String {
+    let mut mounts = backup_schedule::mounts_of(state, name);
+    let device = mounts.find_map(|(_, mount)| mount.options.volume.driver.options.get("device"));
+    let device = device.filter(|path| path.starts_with('/'));
+    let first = device.map(|path| format!("make sure that its new host has {path}, and "));
+    format!(
+        "{}run `swarmlet volume rm {name}`",
+        first.unwrap_or_default()
+    )
 }
 
 fn restore_advice(state: &State, name: &str) -> Option<String> {
@@ -126,7 +138,8 @@ pub(crate) fn remedy(state: &State, name: &str, other: Option<&str>) -> String {
     if backup.is_none() && is_replicated(state, name) {
         return member_remedy(name, node);
     }
-    match (backup, other) {
+    // The old hosts of a drill belong to the real cluster.
+    match (backup, other.filter(|_| !state.is_drill())) {
         (Some(backup), Some(other)) => {
             format!("{backup}; to keep the data written after the backup, {other}")
         }

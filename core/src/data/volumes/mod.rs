@@ -47,7 +47,7 @@ mod tests;
 use std::collections::BTreeSet;
 
 pub(crate) use advice::advice_without_host;
-pub use advice::{backup_advice, hinders_removal};
+pub use advice::{backup_advice, hinders_removal, release_advice};
 pub(crate) use advice::{choices, doubt, is_replicated, remedy};
 pub(crate) use drivers::check_drivers;
 pub use search::{external, outdated_choice};
