@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
-use super::FindingLevel::{Unclear, Warning};
+use super::FindingLevel::{Problem, Unclear, Warning};
 use super::{CRASH_LOOP, DOWN, Finding, JOB};
 use crate::condition::{self, ServiceCondition, Word};
 use crate::model::{OperationKind, Service, Task, Timestamp};
 use crate::rules::was_stable;
 use crate::rules::work::barrier;
+use crate::scheduler::repeated_steps;
 use crate::state::State;
 
 const CHECK: &str = "services";
@@ -29,6 +30,16 @@ pub(super) fn find(state: &State, service: &Service, now: Timestamp) -> Vec<Find
     let condition =
         condition::with_operations(service, tasks(), state.nodes(), state.operations(), now);
     let (word, failure) = (condition.word, failure(state, service, &condition, now));
+    let unmigrated = service
+        .step_repeat
+        .and_then(|_| repeated_steps::failure(state, service, now));
+    if let Some(reason) = unmigrated {
+        let found = Finding {
+            is_outage: condition.counts.is_down(),
+            ..Problem.of(CHECK, reason, "")
+        };
+        return vec![found.posted(DOWN, name, Some(now))];
+    }
     if word.is_as_asked() || word == Word::RolledBack {
         return Vec::from_iter(failure);
     }

@@ -219,7 +219,7 @@ fn follow(state: &State, service: &Service, now: Timestamp) -> NextRepeat {
 }
 
 /// Why the steps of a service do not complete without a user.
-fn failure(state: &State, service: &Service, now: Timestamp) -> Option<String> {
+pub(crate) fn failure(state: &State, service: &Service, now: Timestamp) -> Option<String> {
     let is_current = |task: &&Task| task.spec_version == service.spec_version;
     let has_failed =
         |task: &Task| matches!(task.status.state, TaskState::Failed | TaskState::Rejected);
@@ -251,11 +251,13 @@ fn failure(state: &State, service: &Service, now: Timestamp) -> Option<String> {
         .labels
         .get(NAMESPACE_LABEL)
         .filter(|_| !is_running);
-    let rollback = stack.map(|stack| format!(", or run `swarmlet stack rollback {stack}`"));
-    let rollback = rollback.unwrap_or_default();
+    let other = match stack {
+        Some(stack) => format!(", or run `swarmlet stack rollback {stack}`"),
+        None => format!(", or run `swarmlet service update --force {name}`"),
+    };
     Some(format!(
         "the restored database lacks the migrations of service {name}, and {reason}: see `swarmlet service logs \
-         {name}`, then deploy again{rollback}"
+         {name}`, then deploy again{other}"
     ))
 }
 

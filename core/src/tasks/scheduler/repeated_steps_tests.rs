@@ -224,6 +224,10 @@ fn a_failed_repetition_holds_the_tasks_until_a_later_version_has_migrated() {
         "{left:?}"
     );
     assert_eq!(placed(&world), ["db"]);
+    let found = crate::findings::all(&world.state, world.now);
+    let is_about_web = |text: &str| text.contains("lacks the migrations of service web");
+    let mut outages = found.iter().filter(|finding| finding.is_outage);
+    assert!(outages.any(|it| is_about_web(&it.text)), "{found:?}");
     for number in [2, 3] {
         world.update(number, |spec| spec.task.force_update += 1);
     }
