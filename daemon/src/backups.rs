@@ -5,6 +5,7 @@
 use std::sync::Arc;
 
 use swarmlet_core::model::{InvalidAvailability, InvalidLocation, Location};
+use swarmlet_core::operations::live::is_mounted;
 use swarmlet_core::operations::members::MemberVolumes;
 use swarmlet_core::restore::{lost_volumes, newer_secrets};
 use swarmlet_manager::{Backup, BackupSource, Manager, RestoreMode, check_confirmed};
@@ -221,6 +222,9 @@ fn describe(backup: &Backup) -> v1::RestoreClusterResponse {
             None if lost.iter().any(|lost| lost.name == *name) => {
                 format!("start with an empty volume {name}{}", unless(host))
             }
+            None if backup.is_drill && is_mounted(state, name) => format!(
+                "start with an empty volume {name}; to fill it from a backup, run `swarmlet volume restore {name}`"
+            ),
             None => {
                 let why = backup.manual.get(name);
                 let why = why.map_or("this backup does not contain its data", String::as_str);

@@ -24,6 +24,7 @@ use crate::model::{
     BackupKey, BackupSchedule, JobOutcome, JoinSecret, NodeId, PortMode, RootCa, Service, TaskSpec,
     Version, VolumeDriver,
 };
+use crate::operations::live::is_mounted;
 use crate::rules::docker_socket;
 use crate::rules::network::leads_outside;
 use crate::state::State;
@@ -85,7 +86,13 @@ pub fn begin(mut state: State, host: &NodeId, credentials: Credentials) -> State
     let removals = old_nodes.map(|node| Command::RemoveNode {
         id: node.id.clone(),
     });
-    let commands = removals.chain(state.services().filter_map(through_mesh));
+    // No restore fetches them, so their tasks would wait for the old nodes.
+    let mounted = state.volumes().filter(|it| is_mounted(&state, &it.name));
+    let emptied = mounted.map(|volume| Command::RemoveVolume {
+        name: volume.name.clone(),
+    });
+    let commands = removals.chain(emptied);
+    let commands = commands.chain(state.services().filter_map(through_mesh));
     let proposal = Proposal::new(now, commands.collect());
     let index = Version(state.version().0 + 1);
     // The second service with the same host port is refused. It keeps its specification, and is not reachable.

@@ -50,7 +50,8 @@ pub(super) fn usable(volume: HostVolume) -> Result<HostVolume, RuntimeError> {
     Err(RuntimeError::Rejected(
         if volume.reported.identity.starts_with(PREFIX) {
             format!(
-                "volume {name} is left from an earlier drill: on that node, run `docker volume rm {name}`"
+                "volume {name} is left from an earlier drill: on that node, remove the containers that `docker ps --all \
+                 --filter volume={name}` lists, then run `docker volume rm {name}`"
             )
         } else {
             format!(

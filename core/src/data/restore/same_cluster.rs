@@ -11,8 +11,8 @@ use crate::images::backups::{Supply, blobs_in_use};
 use crate::images::copies_of;
 use crate::model::{
     Certificate, Cluster, ContainerSpec, DeploymentId, FileId, IssuedCertificate, NetworkSpec,
-    Restoration, SavedBlobs, Service, ServiceId, ServiceSpec, StackChange, StackPhase, StoredFile,
-    Version,
+    Node, Restoration, SavedBlobs, Service, ServiceId, ServiceSpec, StackChange, StackPhase,
+    StoredFile, Version, Volume,
 };
 use crate::random::Random;
 use crate::rules::{STACK_INSTANCES, is_in_force};
@@ -227,7 +227,14 @@ fn with_versions(saved: &ServiceSpec, versions: &Versions) -> ServiceSpec {
 
 fn restoration(state: &State, backup: &State, id: DeploymentId, changes: u32) -> Restoration {
     let volumes = backup.volumes();
-    let volumes = volumes.filter(|saved| state.volume(&saved.name).is_none());
+    // A user has given it up, and its service waits for a new one.
+    let is_given_up = |saved: &Volume| {
+        let mut services = state.services().filter(|service| !service.removing);
+        !state.node(&saved.node).is_some_and(Node::is_ready)
+            && services.any(|service| service.needs_volume(&saved.name))
+    };
+    let volumes =
+        volumes.filter(|saved| state.volume(&saved.name).is_none() && !is_given_up(saved));
     let certificates = backup.certificates().filter(|saved| {
         let is_valid = |issued: &IssuedCertificate| issued.not_after > state.time();
         saved.issued.as_ref().is_some_and(is_valid) && state.certificate(&saved.name).is_none()

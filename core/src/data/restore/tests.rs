@@ -363,6 +363,17 @@ fn the_new_host_has_yet_to_report_its_volumes() {
 }
 
 #[test]
+fn a_repeated_restore_does_not_tie_a_given_up_volume_to_its_lost_host() {
+    let old = world();
+    let mut new = on_node_9(&old);
+    new.node_is(1, NodeState::Down);
+    new.settle();
+    let name = "data".to_owned();
+    new.ok(Command::RemoveVolume { name });
+    assert_eq!(planned(&new, &old.state).unwrap().changes, [""; 0]);
+}
+
+#[test]
 fn a_drill_has_no_way_to_its_origin() {
     let mut old = world();
     let (mut proxy, mut uploads) = (publishing("proxy", 443), volume("uploads"));
@@ -381,7 +392,12 @@ fn a_drill_has_no_way_to_its_origin() {
     nightly.triggers.schedule = Some("* * * * *".to_owned());
     nightly.normalize();
     old.create(5, nightly);
+    let (mut media, mut bound) = (spec("media", 1), volume("bound"));
+    bound.options.volume.driver.options = [("o".to_owned(), "bind".to_owned())].into();
+    media.task.containers[0].mounts = vec![bound];
+    old.create(6, media);
     old.settle();
+    assert!(old.state.volume("bound").is_some());
 
     let mut new = on_node_9(&old);
     new.ok(Command::EndReturn {
@@ -401,6 +417,7 @@ fn a_drill_has_no_way_to_its_origin() {
     new.state = crate::drill::begin(new.state, &node_id(9), credentials);
     invariants::check(&new.state).unwrap();
     assert_eq!((new.state.nodes().count(), due(&new)), (1, 0));
+    assert_eq!(new.state.volume("bound"), None, "its task starts empty");
 
     new.node_is(9, NodeState::Ready);
     new.settle();
