@@ -38,7 +38,7 @@ mod rotation;
 mod sealed;
 
 pub use open::{Backup, BackupSource};
-pub(crate) use predecessor::drill_credentials;
+pub(crate) use predecessor::{drill_credentials, refuse_in_drill};
 pub(crate) use relay::{Relay, RestoresService};
 pub(crate) use rotation::repair_parameter;
 pub(crate) use sealed::{key, write};

@@ -97,6 +97,16 @@ async fn published_managers(state: &State) -> Option<Vec<SocketAddr>> {
     ))
 }
 
+/// Refuses a command about future backups. Users would take its success for a change of the real cluster.
+pub(crate) fn refuse_in_drill(state: &State) -> Result<(), Status> {
+    match state.is_drill() {
+        true => Err(Status::failed_precondition(
+            "this cluster is a drill, which makes no backups: run the command in the real cluster",
+        )),
+        false => Ok(()),
+    }
+}
+
 /// The secrets for a drill of this cluster.
 pub(crate) fn drill_credentials(origin: &Cluster) -> Result<Credentials, ManagerError> {
     let root_ca = named_root(DRILL_ROOT, &origin.id, clock::date())?;

@@ -72,6 +72,7 @@ impl RestoresService {
     }
 
     fn check_successor(&self, state: &State, key: &BackupKey) -> Result<Key, Status> {
+        super::refuse_in_drill(state)?;
         let command = Command::ReplaceBackupKey(key.clone());
         if schema::is_early(state, self.features, Asked::Command(&command)) {
             return Err(Status::failed_precondition(

@@ -20,6 +20,7 @@ use tonic::{Request, Response, Status};
 
 use super::destination::{self, DestinationChecks};
 use super::record::change;
+use crate::cluster_backup::refuse_in_drill;
 use crate::forward::readable;
 use crate::raft::Raft;
 use crate::status;
@@ -39,6 +40,7 @@ impl BackupSchedules for ScheduleService {
         request: Request<v1::ConfigureBackupsRequest>,
     ) -> Result<Response<v1::BackupScheduleResponse>, Status> {
         let (request, state) = (request.into_inner(), self.state().await?);
+        refuse_in_drill(&state)?;
         if request.destination.as_deref() == Some("") {
             let others = v1::ConfigureBackupsRequest {
                 destination: None,
@@ -143,11 +145,7 @@ impl BackupSchedules for ScheduleService {
         _: Request<v1::RequestBackupRequest>,
     ) -> Result<Response<v1::RequestBackupResponse>, Status> {
         let state = self.state().await?;
-        if state.is_drill() {
-            return Err(Status::failed_precondition(
-                "this cluster is a drill, which makes no backups: run the command in the real cluster",
-            ));
-        }
+        refuse_in_drill(&state)?;
         if backup_schedule::is_paused(&state, self.0.now()) {
             return Err(Status::failed_precondition(
                 "volumes are still being restored from a backup: try again when `swarmlet volume ls` shows them on \
