@@ -153,8 +153,10 @@ impl ShownVolume {
             None => String::new(),
             Some((last, [])) => format!("{} to {}", last.from, last.to),
             Some((last, earlier)) => {
+                let is_cut = earlier.len() + 1 >= swarmlet_core::wal::MAX_RANGES;
+                let at_least = if is_cut { "at least " } else { "" };
                 format!(
-                    "{} to {}, and {}",
+                    "{} to {}, and {at_least}{}",
                     last.from,
                     last.to,
                     super::counted(earlier.len(), "earlier range")

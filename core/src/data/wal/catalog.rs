@@ -8,8 +8,8 @@ use super::names::{ArchiveId, Base, Fork, Object, Piece};
 use crate::backup_sets::Entry;
 use crate::model::{RestorableRange, Timestamp, WalCursor};
 
-/// The state and the messages have room for this many.
-const MAX_RANGES: usize = 10;
+/// The state has room for this many.
+pub const MAX_RANGES: usize = 10;
 
 /// All archives of one volume.
 #[derive(Debug, Clone, Default)]
@@ -189,8 +189,19 @@ impl Catalog {
         };
         found.ok_or_else(|| Unreachable {
             target,
-            ranges: self.shown_ranges(),
+            ranges: self.ranges_near(target),
         })
+    }
+
+    /// The ranges just before and after a target.
+    fn ranges_near(&self, target: Target) -> Vec<RestorableRange> {
+        let ranges = self.ranges();
+        let next = match target {
+            Target::Time(time) => ranges.partition_point(|range| range.to < time),
+            Target::Latest => ranges.len(),
+        };
+        let near = ranges.into_iter().skip(next.saturating_sub(2));
+        near.take(4).collect()
     }
 
     /// The replay of the newest state that can be reached.

@@ -62,7 +62,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 pub use archiving::{ANCHOR_BYTES, Discontinuity, InvalidProbe, Probe, Span, Transfer};
-pub use catalog::{Catalog, Recovery, Target, Unreachable};
+pub use catalog::{Catalog, MAX_RANGES, Recovery, Target, Unreachable};
 pub use cover::{FAILING_AFTER, uncovered_migration, without_base};
 pub use names::{ArchiveId, Base, FOLDER, Fork, Object, Piece, checksum, folder, image_id};
 pub use origin::{Inheritance, Origin};

@@ -71,6 +71,7 @@ impl Volumes {
             recovery.extra_us = asked.extra_us.min(999);
             let is_replaced = !asked.is_export
                 && !asked.is_rehearsal
+                && asked.load.is_none()
                 && wal::has_data(&self.raft.state(), &asked.name);
             let replay = Replay::new(archives, &catalog, recovery, key.clone());
             let wanted = if asked.from.is_some() {
