@@ -40,6 +40,14 @@ unpack_base() {
     unpack .
 }
 
+# The archive has no empty directory.
+unpack_settings() {
+    cd "$PGDATA" || exit
+    in_settings rm -f
+    unpack .
+    for directory in $(included include_dir); do mkdir -p "$directory"; done
+}
+
 setting_of_base() {
     LC_ALL=C pg_controldata | sed -n "s/^$1 setting: *//p"
 }
@@ -103,7 +111,8 @@ stop() {
 }
 
 last_errors() {
-    grep -E 'FATAL|PANIC|DETAIL|invalid|incorrect|signal|could not|syntax|unrecognized' $work/log | tail -n 4
+    grep -E 'FATAL|PANIC|DETAIL|invalid|incorrect|signal|could not|syntax|unrecognized' $work/log |
+        sed '/background workers can be registered/d' | tail -n 4
 }
 
 replay() {
@@ -180,7 +189,7 @@ case $1 in replay-check | replay-dump | replay-passwords | replay-finish) await_
 case $1 in
 replay-inspect) inspect ;;
 replay-base) unpack_base ;;
-replay-settings) cd "$PGDATA" && in_settings rm -f && unpack . ;;
+replay-settings) unpack_settings ;;
 replay-wal) replay ;;
 replay-check) check_replay ;;
 replay-dump)

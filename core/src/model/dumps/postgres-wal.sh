@@ -75,9 +75,15 @@ probe() {
 # A physical restore writes it, for `Origin`.
 origin_file=swarmlet.origin
 
+# Prints the paths below the working directory that its configuration files name with the directive `$1`.
+included() {
+    sed -En "s|^[[:space:]]*$1[[:space:]=]+['\"]?([.]/)?([A-Za-z0-9_][A-Za-z0-9_./-]*).*|./\\2|p" ./*.conf | sort -u
+}
+
 # Runs a command with the configuration files below the working directory.
 in_settings() {
-    for file in ./*.conf ./*/*.conf; do [ ! -f "$file" ] || [ -h "$file" ] || set -- "$@" "$file"; done
+    others=$({ included include && included include_if_exists; } 2>/dev/null | sed '/[.]conf$/d') || others=
+    for file in ./*.conf ./*/*.conf $others; do [ ! -f "$file" ] || [ -h "$file" ] || set -- "$@" "$file"; done
     "$@"
 }
 
