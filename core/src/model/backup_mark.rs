@@ -91,6 +91,14 @@ impl Dump {
         include_str!("dumps/postgres-plain.sh")
     );
 
+    /// The script that prepares an empty PostgreSQL server for the extensions of a dump. Any output asks for a restart.
+    pub const PRELOAD: &str = concat!(
+        "set -- preload\n",
+        include_str!("dumps/prelude.sh"),
+        include_str!("dumps/postgres.sh"),
+        include_str!("dumps/postgres-preload.sh")
+    );
+
     /// The script of continuous backups, after a line that sets its argument.
     pub const WAL: &str = concat!(
         include_str!("dumps/prelude.sh"),

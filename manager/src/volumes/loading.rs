@@ -19,6 +19,7 @@ use super::backup::{BYTES, DUMP, LISTENER, LOAD, SERVICE};
 use super::driver::short;
 use super::node::{NOTHING, NodeLink, any_copy, program, recorded, staged};
 use super::opened::Opened;
+use super::preload::Head;
 use super::primary::is_for_primary;
 use super::{Result, VolumeError, VolumeRestore, Volumes, failed, planned, size};
 
@@ -66,6 +67,7 @@ pub(super) struct Loading {
     /// The command of the volume's mark, if the backup carries another one.
     marked: Option<String>,
     moved_wal: Option<String>,
+    head: Head,
 }
 
 impl Loading {
@@ -124,6 +126,7 @@ impl Loading {
             allows_empty: request.allows_empty,
             has_passwords: false,
             moved_wal: loader.moved_wal(),
+            head: Head::default(),
             command,
             job,
             listener,
@@ -138,6 +141,13 @@ impl Loading {
         format!(
             "Service {service} is unavailable until `{command}` has loaded the dump into an empty volume."
         )
+    }
+
+    /// Must get the dump before it is read.
+    pub(super) fn watch(&self, opened: &mut Opened) {
+        if self.command == Dump::POSTGRES {
+            self.head.watch(opened);
+        }
     }
 
     /// What the shell runs. `core/src/model/dumps/prelude.sh` explains the variables.
@@ -253,15 +263,10 @@ impl Volumes {
                  setting instead, pass --load-with with this value: {marked}"
             ));
         }
-        let (id, service) = (loader::job_id(&operation.id), &loading.service);
+        let service = &loading.service;
         self.note(format!(
             "starting a separate container of {service} on an empty volume, without a network"
         ));
-        let create = Command::CreateService {
-            id,
-            spec: Box::new(loading.job.clone()),
-        };
-        self.commit(create).await?;
         let mut sizes = LoadSizes {
             dump: dump_bytes,
             original: loading.original_bytes,
@@ -302,6 +307,12 @@ impl Volumes {
         operation: &Operation,
         node: &mut NodeLink,
     ) -> Result<v1::VolumeReply> {
+        self.stop_job(operation).await?;
+        let collect = staged(operation, &operation.volumes[0], Kind::Collect(NOTHING));
+        node.ask(collect).await
+    }
+
+    async fn stop_job(&self, operation: &Operation) -> Result<()> {
         let id = loader::job_id(&operation.id);
         let removed = self.commit(Command::RemoveService { id: id.clone() }).await;
         // A repeated proposal may find the job gone.
@@ -315,9 +326,7 @@ impl Volumes {
         }
         let mut states = self.raft.watch_state();
         let stopped = states.wait_for(|state| state.service(&id).is_none());
-        stopped.await.map(drop).map_err(failed)?;
-        let collect = staged(operation, &operation.volumes[0], Kind::Collect(NOTHING));
-        node.ask(collect).await
+        stopped.await.map(drop).map_err(failed)
     }
 
     async fn explain(
@@ -342,13 +351,18 @@ impl Volumes {
         ))
     }
 
-    async fn start_and_load(
+    /// Creates the loader, and returns its task once that listens.
+    async fn start_loader(
         &self,
         loading: &Loading,
         operation: &Operation,
         node: &mut NodeLink,
-        sizes: &mut LoadSizes,
-    ) -> Result<v1::VolumeReply> {
+    ) -> Result<String> {
+        let create = Command::CreateService {
+            id: loader::job_id(&operation.id),
+            spec: Box::new(loading.job.clone()),
+        };
+        self.commit(create).await?;
         let running = || -> Result<Option<TaskId>> {
             let state = self.raft.state();
             let task = loader::running(&state, &operation.id, self.raft.now())?;
@@ -376,6 +390,22 @@ impl Volumes {
         }
         sleep(SETTLE).await;
         running()?;
+        Ok(task)
+    }
+
+    async fn start_and_load(
+        &self,
+        loading: &Loading,
+        operation: &Operation,
+        node: &mut NodeLink,
+        sizes: &mut LoadSizes,
+    ) -> Result<v1::VolumeReply> {
+        let mut task = self.start_loader(loading, operation, node).await?;
+        if loading.head.preload(node, &task).await? {
+            self.note("starting it again with the dump's shared_preload_libraries".to_owned());
+            self.stop_job(operation).await?;
+            task = self.start_loader(loading, operation, node).await?;
+        }
         let target = planned(operation.target.as_ref())?;
         let scratch = format!(
             "{}0",

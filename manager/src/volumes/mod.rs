@@ -18,6 +18,7 @@ mod loading;
 mod moving;
 mod node;
 mod opened;
+mod preload;
 mod primary;
 mod restore;
 mod retrieval;

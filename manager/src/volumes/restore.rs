@@ -295,6 +295,7 @@ impl Volumes {
             last.is_some_and(|it| opened.is_older_than(it.at)) && !opened.is_replayed();
         let work = async {
             if let Method::Load(loading) = &mut method {
+                loading.watch(&mut opened);
                 self.keep_passwords(loading, found, &mut opened).await;
             }
             let mut staged = match &method {
@@ -361,7 +362,10 @@ impl Volumes {
         }
         let operation = new_operation(plan, request.max_stop)?;
         let method = Method::plan(state, request, &offer, &operation)?;
-        let opened = offer.opened;
+        let mut opened = offer.opened;
+        if let Method::Load(loading) = &method {
+            loading.watch(&mut opened);
+        }
         let mut node = self.connect(&planned(operation.target.as_ref())?).await?;
         let driven = self.begin(operation).await?;
         let work = async {

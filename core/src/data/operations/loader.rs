@@ -6,7 +6,8 @@
 //! ```
 //!
 //! The loader is a one-off job with the identifier of its operation. It has the service's container that mounts the
-//! volume, and an empty scratch volume in its place. `manager/src/volumes/loading.rs` creates and removes it.
+//! volume, and an empty scratch volume in its place. `manager/src/volumes/loading.rs` creates and removes it. It does so
+//! twice if a PostgreSQL server must first start with the libraries that the dump names.
 //!
 //! # Invariants
 //!

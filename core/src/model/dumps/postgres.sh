@@ -270,9 +270,19 @@ load() {
     }
 }
 
+# For postgres-preload.sh. It reads files, because a replay runs without them, and keeps one of them in `work`.
+extension_settings() {
+    for file in postgresql.conf postgresql.auto.conf "${work:-none}/postgresql.auto.conf"; do
+        [ -r "${PGDATA:-}/$file" ] || continue
+        LC_ALL=C sed -En 's/^[[:space:]]*((shared_preload_libraries|[a-z0-9_]+[.][a-z0-9_.]+)[[:space:]]*=[ -~]*)$/-- setting: \1/p' \
+            "$PGDATA/$file"
+    done
+}
+
 # Only with --clean does the dump have the settings and grants of the database `postgres`.
 dump_all() {
     sql -d template1 -c "SELECT E'--\\n-- PostgreSQL database cluster dump\\n-- lc_monetary = ' || current_setting('lc_monetary')"
+    extension_settings
     pg_dumpall --no-password --clean --if-exists
 }
 

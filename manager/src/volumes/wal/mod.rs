@@ -33,6 +33,7 @@ use tokio_util::task::AbortOnDropHandle;
 pub(crate) use physical::Offer;
 pub(super) use physical::Replaying;
 pub(crate) use restore::Latest;
+pub(super) use scripts::assignments;
 
 use super::{Result, Volumes};
 use crate::leader::leads;

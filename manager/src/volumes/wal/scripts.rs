@@ -87,7 +87,7 @@ pub(super) fn script(action: &str, variables: &str) -> String {
 }
 
 /// The assignments of these variables. Their values stay text.
-pub(super) fn assignments(variables: &[(&str, &str)]) -> String {
+pub(in crate::volumes) fn assignments(variables: &[(&str, &str)]) -> String {
     variables
         .iter()
         .fold(String::new(), |mut text, (name, value)| {

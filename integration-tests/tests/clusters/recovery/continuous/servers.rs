@@ -66,8 +66,7 @@ fn postgresql_13_in_india_below_its_mount() -> Result<()> {
     check(&Shop::with_postgresql(13, 1)?, &server)
 }
 
-#[test]
-fn postgresql_17_in_german_with_extensions() -> Result<()> {
+fn with_extensions() -> Result<Shop> {
     let shop = Shop::with_postgresql(17, 1)?;
     shop.cluster
         .hosts
@@ -81,6 +80,49 @@ fn postgresql_17_in_german_with_extensions() -> Result<()> {
         (&scripts, "/image"),
         &changes,
     )?;
+    Ok(shop)
+}
+
+#[test]
+fn a_dump_loads_with_the_libraries_that_only_the_files_of_its_server_name() -> Result<()> {
+    let shop = with_extensions()?;
+    let server = Server {
+        keys: USUAL_VOLUME,
+        ..Server::default()
+    };
+    start(&shop, &server)?;
+    sql(
+        &shop,
+        "ALTER SYSTEM SET shared_preload_libraries = pg_stat_statements, pg_cron",
+    )?;
+    shop.ok(
+        "swarmlet exec shop_db sh -c 'echo cron.database_name = shop >>$PGDATA/postgresql.conf'
+         swarmlet service update --quiet --force shop_db",
+    )?;
+    await_server(&shop, "shop")?;
+    sql(
+        &shop,
+        "CREATE EXTENSION pg_cron; SELECT cron.schedule('0 0 29 2 *', 'VACUUM')",
+    )?;
+    let facts =
+        "SHOW shared_preload_libraries; SHOW cron.database_name; SELECT command FROM cron.job";
+    let before = now(&shop)?;
+    shop.ok("swarmlet volume backup --dump postgres shop_data dump.backup; swarmlet volume verify shop_data dump.backup")?;
+    for source in [
+        &format!("--at {before} --load-with postgres"),
+        "dump.backup",
+    ] {
+        sql(&shop, "DELETE FROM cron.job")?;
+        restore(&shop, source)?;
+        let found = Vec::from_iter(sql(&shop, facts)?.split_whitespace()).join(" ");
+        ensure!(found == "pg_stat_statements,pg_cron shop VACUUM", "{found}");
+    }
+    Ok(())
+}
+
+#[test]
+fn postgresql_17_in_german_with_extensions() -> Result<()> {
+    let shop = with_extensions()?;
     shop.ok(&format!(
         "docker run --name pattern --network none {IMAGE} localedef -i de_DE -f UTF-8 de_DE.UTF-8
          docker commit --change 'CMD []' --change 'ENV LANG=de_DE.UTF-8' pattern {IMAGE}; docker rm pattern"
@@ -126,7 +168,11 @@ fn postgresql_19_with_its_wal_on_a_second_volume() -> Result<()> {
 fn check(shop: &Shop, server: &Server) -> Result<()> {
     start(shop, server)?;
     sql(shop, &[SCHEMA, server.schema].concat())?;
-    shop.ok("swarmlet exec shop_db sh -c 'echo host shop reader 10.1.0.0/16 reject >>$PGDATA/pg_hba.conf'")?;
+    shop.ok(
+        r#"swarmlet exec --user postgres shop_db sh -ec 'cd $PGDATA; mkdir empty; echo temp_buffers = 9MB >more
+        printf "%s\n" "include_dir = empty" "include more" >>postgresql.conf
+        echo host shop reader 10.1.0.0/16 reject >>pg_hba.conf'"#,
+    )?;
     shop.ok(&format!("{DUMP} >original.sql"))?;
     let rest = sql(shop, BEYOND_DUMP)?;
     let before = now(shop)?;
