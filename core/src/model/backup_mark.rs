@@ -91,7 +91,7 @@ impl Dump {
         include_str!("dumps/postgres-plain.sh")
     );
 
-    /// The script that prepares an empty PostgreSQL server for the extensions of a dump. Any output asks for a restart.
+    /// The script that prepares an empty PostgreSQL server for the extensions of a dump. It prints `ready` or `restart`.
     pub const PRELOAD: &str = concat!(
         "set -- preload\n",
         include_str!("dumps/prelude.sh"),

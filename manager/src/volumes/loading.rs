@@ -402,7 +402,7 @@ impl Volumes {
     ) -> Result<v1::VolumeReply> {
         let mut task = self.start_loader(loading, operation, node).await?;
         if loading.head.preload(node, &task).await? {
-            self.note("starting it again with the dump's shared_preload_libraries".to_owned());
+            self.note("starting it again with the settings of the dump's extensions".to_owned());
             self.stop_job(operation).await?;
             task = self.start_loader(loading, operation, node).await?;
         }

@@ -50,14 +50,11 @@ impl Head {
             stall_ms: 0,
         };
         node.send(any_copy("", Kind::Dump(program))).await?;
-        let printed = node
-            .link
-            .input
-            .read_with(|body| io::copy(body, &mut io::sink()));
-        let printed = printed.await;
-        let bytes = printed.map_err(|error| blame(&node.hostname, &error))?;
+        let input = &mut node.link.input;
+        let printed = input.read_with(|body| io::read_to_string(body)).await;
+        let printed = printed.map_err(|error| blame(&node.hostname, &error))?;
         node.reply().await?;
-        Ok(bytes > 0)
+        Ok(printed == "restart\n")
     }
 
     fn bytes(&self) -> MutexGuard<'_, Vec<u8>> {

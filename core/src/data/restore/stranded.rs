@@ -7,6 +7,7 @@ use crate::backup_schedule;
 use crate::images::backups::{in_use, returning};
 use crate::images::copies_of;
 use crate::model::{NAMESPACE_LABEL, Node, NodeState, Service, Timestamp, Volume};
+use crate::operations::live::is_mounted;
 use crate::rules::members::{backup_name, is_returning};
 use crate::state::State;
 use crate::{host_paths, stacks, volumes, wal};
@@ -52,6 +53,11 @@ pub fn stranded(state: &State) -> Stranded {
         found.may_return |= node.is_some_and(|node| node.status.state == NodeState::Unknown);
         let empty = format!("to start with an empty volume, run `swarmlet volume rm {name}`");
         let text = match volumes::advice_without_host(state, name) {
+            Some(restore) if is_mounted(state, name) => {
+                format!(
+                    "volume {name} of {host} has driver options, so it is not restored: {restore}"
+                )
+            }
             Some(restore) => format!("volume {name} of {host} is not restored: {restore}; {empty}"),
             None => format!(
                 "volume {name} is only on {host}, which has not reconnected, and has no backup: {empty}"

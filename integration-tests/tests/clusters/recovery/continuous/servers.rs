@@ -117,7 +117,17 @@ fn a_dump_loads_with_the_libraries_that_only_the_files_of_its_server_name() -> R
         let found = Vec::from_iter(sql(&shop, facts)?.split_whitespace()).join(" ");
         ensure!(found == "pg_stat_statements,pg_cron shop VACUUM", "{found}");
     }
-    Ok(())
+    // The first lacks only a setting, and the second has no use for any.
+    for (stack, settings) in [
+        ("cron", &["shared_preload_libraries=pg_cron"]),
+        ("plain", &["shared_preload_libraries=pg_stat_statements"]),
+    ] {
+        deploy(&shop, stack, &Server { settings, ..server })?;
+    }
+    shop.ok("swarmlet volume restore --yes cron_data --from shop_data")?;
+    sql(&shop, "DROP EXTENSION pg_cron")?;
+    shop.ok("swarmlet volume restore --yes plain_data --from shop_data")
+        .map(drop)
 }
 
 #[test]
