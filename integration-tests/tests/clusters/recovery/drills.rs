@@ -181,12 +181,13 @@ fn a_restore_that_cannot_see_its_predecessor_deletes_none_of_its_backups() -> Re
     Ok(())
 }
 
+/// Without test restores, because the set with the last verified dump would not expire.
 fn production() -> Result<Shop> {
     let shop = Shop::with_postgresql(17, 3)?;
     shop.ok("swarmlet init --advertise-addr 10.0.0.1")?;
     shop.deploy("postgres-continuous", "host1")?;
     shop.ok(&format!(
-        "swarmlet cluster update --backup-to s3://example-backups/prod --backup-keep 2; {BACK_UP}
+        "swarmlet cluster update --backup-to s3://example-backups/prod --backup-keep 2 --backup-verify=false; {BACK_UP}
          swarmlet cluster backup-key >prod.key"
     ))?;
     shop.eventually("swarmlet cluster inspect | grep -E '\"HasBase\": ?true'")?;
