@@ -144,7 +144,10 @@ fn backups_of_version_0_2_are_restored() -> Result<()> {
     shop.lose(&[0])?;
     shop.program = new;
     // These sets have neither the load command nor the image.
-    shop.ok("swarmlet cluster restore --yes --key-file prod.key $PWD/sets")?;
+    shop.refused(
+        "swarmlet cluster restore --yes --key-file prod.key $PWD/sets",
+        "swarmlet volume restore shop_data",
+    )?;
     shop.refused("swarmlet volume restore --yes shop_data", "--load-with")?;
     ensure!(shop.sql("SELECT 1").is_err(), "it runs without its data");
     shop.ok(

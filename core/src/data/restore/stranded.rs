@@ -59,6 +59,11 @@ pub fn stranded(state: &State) -> Stranded {
                 )
             }
             Some(restore) => format!("volume {name} of {host} is not restored: {restore}; {empty}"),
+            // The state in a set of an early release has no record of that set.
+            None if backup_schedule::should_have_backup(state, name) => format!(
+                "volume {name} of {host} is not restored: if `swarmlet cluster backups ls` lists a backup of it, run \
+                 `swarmlet volume restore {name}`; {empty}"
+            ),
             None => format!(
                 "volume {name} is only on {host}, which has not reconnected, and has no backup: {empty}"
             ),
