@@ -5,9 +5,9 @@
 use std::sync::Arc;
 
 use swarmlet_core::model::{InvalidAvailability, InvalidLocation, Location};
-use swarmlet_core::operations::live::is_mounted;
 use swarmlet_core::operations::members::MemberVolumes;
 use swarmlet_core::restore::{lost_volumes, newer_secrets};
+use swarmlet_core::volumes::is_mounted;
 use swarmlet_manager::{Backup, BackupSource, Manager, RestoreMode, check_confirmed};
 use swarmlet_proto::token::ca_digest;
 use swarmlet_proto::v1::local_backups_server::{LocalBackups, LocalBackupsServer};

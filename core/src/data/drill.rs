@@ -24,10 +24,10 @@ use crate::model::{
     BackupKey, BackupSchedule, JobOutcome, JoinSecret, NodeId, PortMode, RootCa, Service, TaskSpec,
     Version, VolumeDriver,
 };
-use crate::operations::live::is_mounted;
 use crate::rules::docker_socket;
 use crate::rules::network::leads_outside;
 use crate::state::State;
+use crate::volumes::is_mounted;
 
 /// The secrets that tell a drill from its origin.
 #[derive(Debug, Clone)]

@@ -7,18 +7,7 @@ use crate::backup_schedule::{marked, mounts_of};
 use crate::model::{BackupMethod, Database, Node, OperationKind, TaskState};
 use crate::rules::{LIVE_BACKUPS, is_in_force};
 use crate::state::State;
-
-/// Whether the engine mounts the files of a volume from elsewhere, so that its directory cannot be replaced.
-#[must_use]
-pub fn is_mounted(state: &State, name: &str) -> bool {
-    let recorded = state
-        .volume(name)
-        .and_then(|volume| state.reported_volume(&volume.node, name));
-    recorded.map_or_else(
-        || mounts_of(state, name).any(|(_, mount)| !mount.options.volume.driver.is_plain()),
-        |copy| copy.driver != 0,
-    )
-}
+use crate::volumes::is_mounted;
 
 /// The known database that any service keeps in a volume.
 #[must_use]

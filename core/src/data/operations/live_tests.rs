@@ -1,4 +1,4 @@
-use super::live::{check_same_kind, is_mounted, plan_live_backup, plan_path_restore};
+use super::live::{check_same_kind, plan_live_backup, plan_path_restore};
 use super::tests::{settle, world};
 use super::{plan_backup, running_user};
 use crate::backup_schedule::{self, Settings, planned, recorded_backup};
@@ -7,6 +7,7 @@ use crate::model::{
     BackupMethod, BackupNote, LastBackup, NodeState, ServiceSpec, TaskState, Timestamp,
 };
 use crate::testing::{World, node_id};
+use crate::volumes::is_mounted;
 use crate::volumes::remedy;
 
 fn mark(spec: &mut ServiceSpec) {

@@ -7,9 +7,9 @@ use crate::backup_schedule;
 use crate::images::backups::{in_use, returning};
 use crate::images::copies_of;
 use crate::model::{NAMESPACE_LABEL, Node, NodeState, Service, Timestamp, Volume};
-use crate::operations::live::is_mounted;
 use crate::rules::members::{backup_name, is_returning};
 use crate::state::State;
+use crate::volumes::is_mounted;
 use crate::{host_paths, stacks, volumes, wal};
 
 /// Data that only a node from before the restore has. Each text says what to do.

@@ -366,9 +366,12 @@ fn the_new_host_has_yet_to_report_its_volumes() {
 fn a_repeated_restore_does_not_tie_a_given_up_volume_to_its_lost_host() {
     let old = world();
     let mut new = on_node_9(&old);
-    new.node_is(1, NodeState::Down);
+    let (name, id) = (
+        "data".to_owned(),
+        old.state.volume("data").unwrap().node.clone(),
+    );
+    new.ok(Command::RemoveNode { id });
     new.settle();
-    let name = "data".to_owned();
     new.ok(Command::RemoveVolume { name });
     assert_eq!(planned(&new, &old.state).unwrap().changes, [""; 0]);
 }

@@ -2,10 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use super::{Presence, hostnames, is_in_doubt, is_recorded, newer_host, presence};
+use super::{Presence, hostnames, is_in_doubt, is_mounted, is_recorded, newer_host, presence};
 use crate::backup_schedule;
 use crate::model::{Node, NodeId, Returning, Volume};
-use crate::operations::live::is_mounted;
 use crate::primary::other_copies_of;
 use crate::rules::members::MemberVolumes;
 use crate::rules::{AGREEING_STAMPS, is_in_force, stamps, volume::user};

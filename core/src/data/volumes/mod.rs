@@ -75,6 +75,21 @@ pub enum Presence {
     Replaced,
 }
 
+/// Whether the engine mounts the files of a volume from elsewhere, so that its directory cannot be replaced.
+#[must_use]
+pub fn is_mounted(state: &State, name: &str) -> bool {
+    let recorded = state
+        .volume(name)
+        .and_then(|volume| state.reported_volume(&volume.node, name));
+    recorded.map_or_else(
+        || {
+            crate::backup_schedule::mounts_of(state, name)
+                .any(|(_, mount)| !mount.options.volume.driver.is_plain())
+        },
+        |copy| copy.driver != 0,
+    )
+}
+
 /// Compares a record with the report of its node.
 #[must_use]
 pub fn presence(state: &State, volume: &Volume) -> Presence {
