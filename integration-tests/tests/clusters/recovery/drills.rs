@@ -173,7 +173,12 @@ fn a_restore_that_cannot_see_its_predecessor_deletes_none_of_its_backups() -> Re
     shop.sql("INSERT INTO orders VALUES (2)")?;
     sleep(Duration::from_secs(15));
     shop.lose(&[0, SPARE])?;
-    shop.ok(RESTORE)?;
+    let said = shop.refused(RESTORE, "for the original")?;
+    let original = said.split(' ').find(|word| word.ends_with("/state-0"));
+    shop.ok(&format!(
+        "swarmlet cluster restore --yes --key-file prod.key {}",
+        original.unwrap()
+    ))?;
     ensure!(
         shop.first_rows()? == FIRST_ROWS
             && shop.sql("SELECT sum(id) FROM orders WHERE id > 0")?.trim() == "3"
