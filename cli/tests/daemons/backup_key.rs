@@ -190,6 +190,6 @@ fn slow_the_managers_in_the_parameter_prevent_a_restore_and_a_drill_changes_no_p
     let before = aws.account().parameters.clone();
     let drill = on_instance(&cluster, &aws, 3, &id, &format!("{line} --drill"));
     assert_eq!(drill.code, Some(0), "{drill:?}");
-    cluster.ok(3, &words(ROTATE));
+    assert!(cluster.fails(3, 1, &words(ROTATE)).contains("is a drill"));
     assert_eq!(aws.account().parameters, before);
 }

@@ -52,11 +52,13 @@ fn slow_layers_stay_while_a_set_names_them_and_return_after_a_prune() {
     wait_for_good_set(&cluster, 0);
     assert!(sealed() == once, "a layer is written once");
     let key = keys(&aws, &layer).remove(0);
+    // The upload of the latest state may also try to repair the layer.
+    let refusal = || ("UploadPart", Fault::Refuse(403, "AccessDenied"));
+    aws.account().bucket("shop").faults = std::iter::repeat_with(refusal).take(50).collect();
     aws.account()
         .bucket("shop")
         .objects
         .insert(key, once[..9000].to_vec());
-    aws.account().bucket("shop").faults = vec![("UploadPart", Fault::Refuse(403, "AccessDenied"))];
     let run = words("cluster backups run");
     assert!(cluster.fails(0, 1, &run).contains("cannot save layer"));
     assert_eq!(
@@ -64,6 +66,7 @@ fn slow_layers_stay_while_a_set_names_them_and_return_after_a_prune() {
         2,
         "no state without its layers"
     );
+    aws.account().bucket("shop").faults.clear();
     cluster.ok(0, &run);
     remove_and_prune(&cluster);
 
