@@ -1,6 +1,6 @@
 //! The requests of a manager to a node about its volumes.
 
-use std::io;
+use std::io::{self, Read};
 
 use swarmlet_core::model::{ErrorKind, NodeId, Operation, OperationKind, Task};
 use swarmlet_core::operations::hostname;
@@ -45,6 +45,23 @@ impl Volumes {
 }
 
 impl NodeLink {
+    /// The output of the script that was just started, once it has succeeded.
+    pub(super) async fn short_output(&mut self) -> Result<Vec<u8>> {
+        // Room for the names of 100,000 segments of WAL.
+        const MAX_BYTES: u64 = 4 << 20;
+        let output = self.link.input.read_with(|body| {
+            let mut output = Vec::new();
+            body.take(MAX_BYTES)
+                .read_to_end(&mut output)
+                .map(|_| output)
+        });
+        let output = output
+            .await
+            .map_err(|error| blame(&self.hostname, &error))?;
+        self.reply().await?;
+        Ok(output)
+    }
+
     pub(super) async fn send(&mut self, request: v1::VolumeRequest) -> Result<()> {
         let kind = Some(v1::bulk_request::Kind::Volume(request));
         let sent = self.link.output.send(&v1::BulkRequest { kind }).await;

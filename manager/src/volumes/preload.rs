@@ -7,7 +7,7 @@ use swarmlet_core::model::Dump;
 use swarmlet_proto::v1::{self, volume_request::Kind};
 
 use super::Result;
-use super::node::{NodeLink, any_copy, blame};
+use super::node::{NodeLink, any_copy};
 use super::opened::Opened;
 use super::wal::assignments;
 
@@ -50,11 +50,7 @@ impl Head {
             stall_ms: 0,
         };
         node.send(any_copy("", Kind::Dump(program))).await?;
-        let input = &mut node.link.input;
-        let printed = input.read_with(|body| io::read_to_string(body)).await;
-        let printed = printed.map_err(|error| blame(&node.hostname, &error))?;
-        node.reply().await?;
-        Ok(printed == "restart\n")
+        Ok(node.short_output().await? == b"restart\n")
     }
 
     fn bytes(&self) -> MutexGuard<'_, Vec<u8>> {

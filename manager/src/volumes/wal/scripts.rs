@@ -1,7 +1,6 @@
 //! Runs the scripts of continuous backups in a container, and reads their lines `KEY VALUE`.
 
 use std::fmt::Write;
-use std::io::Read;
 use std::time::Duration;
 
 use swarmlet_core::model::{Dump, Task};
@@ -10,10 +9,7 @@ use swarmlet_proto::v1;
 use swarmlet_proto::v1::volume_request::Kind;
 
 use crate::volumes::Result;
-use crate::volumes::node::{NodeLink, any_copy, blame, program};
-
-/// Room for the names of 100,000 segments.
-const MAX_OUTPUT_BYTES: u64 = 4 << 20;
+use crate::volumes::node::{NodeLink, any_copy, program};
 
 /// The limit of a query for which a user waits. One that waits for a lock must not leave its process behind.
 pub(super) const QUERY_STALL: Duration = Duration::from_secs(20);
@@ -56,17 +52,7 @@ impl Container {
     /// The same, if it is no text.
     pub(super) async fn bytes(&mut self, command: String, stall: Duration) -> Result<Vec<u8>> {
         self.start(command, stall).await?;
-        let output = self.node.link.input.read_with(|body| {
-            let mut output = Vec::new();
-            body.take(MAX_OUTPUT_BYTES)
-                .read_to_end(&mut output)
-                .map(|_| output)
-        });
-        let output = output
-            .await
-            .map_err(|error| blame(&self.node.hostname, &error))?;
-        self.node.reply().await?;
-        Ok(output)
+        self.node.short_output().await
     }
 
     pub(super) async fn probe(
