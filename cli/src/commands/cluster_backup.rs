@@ -238,8 +238,7 @@ async fn wait_for_migrations(is_new_host: bool, client: &Client) -> Result<()> {
     loop {
         let progress = repeat(&list).await?;
         let awaited = progress.awaited_steps.iter();
-        let awaited = awaited
-            .map(|(name, why)| format!("service {name} waits, and continues by itself: {why}"));
+        let awaited = awaited.map(|(name, why)| format!("service {name} is still waiting: {why}"));
         let mut errors = Vec::from_iter(
             progress
                 .missing
