@@ -21,7 +21,7 @@ use crate::args::{
 };
 use crate::client::{ClientError, warn_of_full_disks, warn_of_stale};
 use crate::commands::project::name::Prefer;
-use crate::progress::Failed;
+use crate::progress::{Failed, Interrupted};
 use crate::remote::{SocketFrom, Target};
 use crate::runtime::one_thread;
 use crate::{advice, commands, message, output, top, waiting};
@@ -55,6 +55,7 @@ pub(crate) fn main() -> ExitCode {
             warn_of_full_disks(None);
             code
         }
+        Err(error) if error.is::<Interrupted>() => ExitCode::from(Interrupted::EXIT_CODE),
         Err(error) => {
             // An object that a stale state lacks may exist. A refusal for lack of a leader needs no warning.
             if !matches!(error.downcast_ref(), Some(ClientError::Unavailable(_))) {

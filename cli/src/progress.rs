@@ -62,6 +62,21 @@ impl Awaited {
     }
 }
 
+/// The user has pressed Ctrl-C, and was told what continues. The result is unknown, so the exit code must not be 0.
+#[derive(Debug, thiserror::Error)]
+#[error("interrupted")]
+pub(crate) struct Interrupted;
+
+impl Interrupted {
+    /// As in a shell.
+    pub(crate) const EXIT_CODE: u8 = 130;
+
+    pub(crate) fn after_saying(consequence: &str) -> anyhow::Error {
+        eprintln!("{consequence}");
+        Self.into()
+    }
+}
+
 /// A failed verdict, with the commands that help. They are printed below the error.
 #[derive(Debug, thiserror::Error)]
 #[error("{reason}")]
@@ -121,15 +136,15 @@ pub(crate) fn patience(flags: &WaitFlags) -> Duration {
     }
 }
 
-/// Waits until each service has converged or failed. Returns `None` if the user presses Ctrl-C.
+/// Waits until each service has converged or failed.
 ///
 /// # Errors
-/// A service has failed, the time is over, or the cluster cannot be reached.
+/// A service has failed, the user presses Ctrl-C, the time is over, or the cluster cannot be reached.
 pub(crate) async fn follow(
     client: &Client,
     services: &[Awaited],
     flags: &WaitFlags,
-) -> Result<Option<Vec<Report>>> {
+) -> Result<Vec<Report>> {
     let goal = |one: &Awaited| Goal {
         aim: one.aim,
         since: Timestamp(0),
@@ -153,18 +168,15 @@ pub(crate) async fn follow(
             .iter()
             .all(|one| one.verdict != Verdict::Open)
     };
-    let Some(answer) = waiting
+    let answer = waiting
         .until(Question::Services(goals.collect()), is_over)
-        .await?
-    else {
-        return Ok(None);
-    };
+        .await?;
     let failure = first_failure(&answer.reports);
     print_notes(&answer.reports, flags);
     explain(client, &answer.reports, failure).await;
     match failure {
         Some(failure) => Err(Failed::of(failure, &answer.reports).into()),
-        None => Ok(Some(answer.reports)),
+        None => Ok(answer.reports),
     }
 }
 
@@ -178,16 +190,15 @@ pub(crate) async fn look(client: &Client, id: &DeploymentId) -> Result<Deploymen
     answer.deployment.ok_or_else(no_deployment)
 }
 
-/// Waits for the verdict on a deployment, and for the start of the rollback that follows it. Returns `None` if the user
-/// presses Ctrl-C.
+/// Waits for the verdict on a deployment, and for the start of the rollback that follows it.
 ///
 /// # Errors
-/// The time is over, the stack was removed, or the cluster cannot be reached.
+/// The user presses Ctrl-C, the time is over, the stack was removed, or the cluster cannot be reached.
 pub(crate) async fn follow_deployment(
     client: &Client,
     deployment: &Deployment,
     flags: &WaitFlags,
-) -> Result<Option<Ended>> {
+) -> Result<Ended> {
     let waiting = Waiting {
         client,
         flags,
@@ -199,9 +210,7 @@ pub(crate) async fn follow_deployment(
         deployment.is_none_or(|one| one.state != DeploymentState::Running)
     };
     let question = || Question::Deployment(deployment.id.clone());
-    let Some(mut answer) = waiting.until(question(), has_verdict).await? else {
-        return Ok(None);
-    };
+    let mut answer = waiting.until(question(), has_verdict).await?;
     // After a later deployment has started, the reports are about that one.
     let reports = match answer.next {
         Some(_) => Vec::new(),
@@ -226,11 +235,11 @@ pub(crate) async fn follow_deployment(
     }
     let deployment = answer.deployment.ok_or_else(no_deployment)?;
     let is_rollback = |next: &Deployment| deployment.rolls_back && next.restores.is_some();
-    Ok(Some(Ended {
+    Ok(Ended {
         rollback: answer.next.filter(is_rollback),
         deployment,
         reports,
-    }))
+    })
 }
 
 fn no_deployment() -> anyhow::Error {
@@ -293,12 +302,8 @@ struct Waiting<'a> {
 }
 
 impl Waiting<'_> {
-    /// Asks until an answer ends the wait. Returns `None` if the user presses Ctrl-C.
-    async fn until(
-        &self,
-        question: Question,
-        is_over: impl Fn(&Answer) -> bool,
-    ) -> Result<Option<Answer>> {
+    /// Asks until an answer ends the wait.
+    async fn until(&self, question: Question, is_over: impl Fn(&Answer) -> bool) -> Result<Answer> {
         let mut display = Display::new(self.layout, self.flags);
         let timeout = self.flags.wait_timeout;
         let late = async {
@@ -310,7 +315,7 @@ impl Waiting<'_> {
         tokio::select! {
             answer = self.poll(question, is_over, &mut display) => {
                 display.end();
-                answer.map(Some)
+                answer
             }
             () = late => {
                 display.end();
@@ -325,7 +330,7 @@ impl Waiting<'_> {
                 display.end();
                 eprintln!("Operation continuing in background.");
                 eprintln!("Use `swarmlet {}` to check progress.", self.check);
-                Ok(None)
+                Err(Interrupted.into())
             }
         }
     }

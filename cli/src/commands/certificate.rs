@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, bail};
 use swarmlet_core::model::{AcmeAuthority, PortTls};
 use swarmlet_core::verdict::Report;
 use swarmlet_proto::v1;
@@ -12,6 +12,7 @@ use super::Failures;
 use crate::args::{AuthorityArgs, CertificateCommand, RenewArgs, WaitFlags};
 use crate::client::{Client, ClientError, call};
 use crate::output::{CertificateRow, Style, certificate_rows, list, print, urls};
+use crate::progress::{Failed, Interrupted};
 use crate::waiting::{self, Wait};
 
 /// How long to wait for orders. One takes a few seconds, and they continue without the command.
@@ -35,11 +36,10 @@ pub(crate) async fn run(command: CertificateCommand, client: &Client) -> Result<
     }
 }
 
-/// Waits for the first certificates of a service, and says where it answers. A missing certificate is only a warning:
-/// the service has changed as requested, and DNS is often set later.
+/// Waits for the first certificates of a service, and says where it answers.
 ///
 /// # Errors
-/// The cluster cannot be reached.
+/// A name has no certificate, or the cluster cannot be reached. The change stays, because DNS is often set later.
 pub(super) async fn follow(report: &Report, flags: &WaitFlags, client: &Client) -> Result<()> {
     let served = || report.ports.iter().filter(|port| port.has_tls);
     if served().next().is_none() {
@@ -57,9 +57,11 @@ pub(super) async fn follow(report: &Report, flags: &WaitFlags, client: &Client) 
     let names: BTreeSet<String> = spec.tls().flat_map(|tls| tls.names.clone()).collect();
     let patience = flags.wait_timeout.unwrap_or(PATIENCE);
     let is_awaited = |row: &CertificateRow| row.ordering && !row.valid;
+    let mut missing = Vec::new();
     for row in settled(&names, is_awaited, patience, client).await? {
-        if let Some(problem) = row.problem() {
-            eprintln!("warning: {problem}");
+        match row.problem() {
+            Some(problem) if row.valid => eprintln!("warning: {problem}"),
+            problem => missing.extend(problem),
         }
         if row.valid && !flags.quiet {
             eprintln!(
@@ -69,7 +71,18 @@ pub(super) async fn follow(report: &Report, flags: &WaitFlags, client: &Client) 
             );
         }
     }
-    Ok(())
+    if missing.is_empty() {
+        return Ok(());
+    }
+    let reason = missing.remove(0);
+    missing.push(format!(
+        "The change of service {} is in effect, and HTTPS begins once it has the certificate.",
+        spec.name
+    ));
+    bail!(Failed {
+        reason,
+        advice: missing
+    })
 }
 
 async fn renew(args: &RenewArgs, client: &Client) -> Result<()> {
@@ -116,7 +129,7 @@ async fn authority(args: AuthorityArgs, client: &Client) -> Result<()> {
     Ok(print(&format!("{}\n", read(client).await?.directory))?)
 }
 
-/// The certificates of some names, once none is awaited, the time is over, or the user presses Ctrl-C.
+/// The certificates of some names, once none is awaited or the time is over.
 async fn settled(
     names: &BTreeSet<String>,
     is_awaited: fn(&CertificateRow) -> bool,
@@ -142,7 +155,9 @@ async fn settled(
             eprintln!("Waiting for the certificate of {}", awaited.name);
         }
         if tokio::time::timeout(POLL, &mut interrupted).await.is_ok() {
-            return Ok(rows);
+            return Err(Interrupted::after_saying(
+                "The order continues: to see its result, run `swarmlet certificate ls`",
+            ));
         }
     }
 }

@@ -50,7 +50,7 @@ pub(super) async fn create(args: &CreateArgs, client: &Client) -> Result<ExitCod
     } else if !args.flags.wait.detach {
         let awaited = [Awaited::new(&answer.id, Aim::Tasks)?];
         let reports = progress::follow(client, &awaited, &args.flags.wait).await?;
-        for report in reports.iter().flatten() {
+        for report in &reports {
             guards::wait_for_service(&answer.id, &args.flags.wait, client).await?;
             certificate::follow(report, &args.flags.wait, client).await?;
         }

@@ -11,7 +11,7 @@ use tokio::time::{Instant, timeout};
 use super::warn;
 use crate::args::{UnguardedFlag, WaitFlags};
 use crate::client::{Client, ClientError, call, repeat};
-use crate::progress::Failed;
+use crate::progress::{Failed, Interrupted};
 use crate::waiting::Wait;
 
 /// Long enough for a daemon to restart, and for the other nodes to find that a host is off.
@@ -116,8 +116,13 @@ pub(super) async fn wait_for_nodes(
                 answer => answer?,
             };
         let is_over = answer.lacking_guards.is_empty() || began.elapsed() >= limit;
-        if is_over || timeout(POLL, &mut interrupted).await.is_ok() {
+        if is_over {
             break answer;
+        }
+        if timeout(POLL, &mut interrupted).await.is_ok() {
+            return Err(Interrupted::after_saying(
+                "The change is in effect, but not all nodes have its guards yet.",
+            ));
         }
     };
     warn(&answer.guard_warnings);

@@ -82,10 +82,9 @@ pub(super) async fn stack(
         Some((running, _)) => outcome::wait(&running, flags, client).await,
         None if flags.detach || awaited.is_empty() => Ok(ExitCode::SUCCESS),
         // `service update` has started these releases.
-        None => Ok(match progress::follow(client, &awaited, flags).await? {
-            Some(_) => ExitCode::SUCCESS,
-            None => ExitCode::from(outcome::INTERRUPTED),
-        }),
+        None => progress::follow(client, &awaited, flags)
+            .await
+            .map(|_| ExitCode::SUCCESS),
     }
 }
 

@@ -10,7 +10,6 @@ use swarmlet_proto::v1;
 use swarmlet_proto::v1::planned_change::Change;
 use swarmlet_proto::v1::update_service_request::Change as Asked;
 
-use super::deploy::outcome::INTERRUPTED;
 use super::project::name::{self, Prefer};
 use super::{certificate, guards, image_definitions, job_runs, plan, registry_auth, warn};
 use crate::args::{ServiceRestartArgs, ServiceRollbackArgs, ServiceUpdateArgs, WaitFlags};
@@ -48,12 +47,16 @@ pub(super) async fn update(args: &ServiceUpdateArgs, client: &Client) -> Result<
         let names = updates.iter_mut().map(|(name, _)| name).collect();
         name::complete(names, &args.project, Prefer::Cluster, client).await?;
     }
-    if !args.project.env_file.is_empty() && !args.flags.wait.quiet {
+    if !args.project.env_file.is_empty() {
         // The flag of `service create` has the other meaning.
-        eprintln!(
-            "note: --env-file is only used to find the stack's name: to set variables in the service, pass \
-             --env-add"
+        let text = "--env-file is only used to find the stack's name: to set variables in the service, pass --env-add";
+        ensure!(
+            edit != ServiceEdit::default() || args.image_definitions.is_some(),
+            "{text}"
         );
+        if !args.flags.wait.quiet {
+            eprintln!("note: {text}");
+        }
     }
     for (service, image) in updates {
         let mut edit = edit.clone();
@@ -61,12 +64,12 @@ pub(super) async fn update(args: &ServiceUpdateArgs, client: &Client) -> Result<
         let request = request(service, edit.clone(), args, client).await?;
         if args.flags.plan.dry_run {
             planned.push(Change::UpdateService(request));
-        } else if send(request, &edit, &args.flags.wait, client).await? == Outcome::Interrupted {
-            ensure!(
-                args.image_definitions.is_none(),
-                "interrupted: the later services of the file were not updated"
-            );
-            return Ok(ExitCode::from(INTERRUPTED));
+        } else {
+            let sent = send(request, &edit, &args.flags.wait, client).await;
+            if args.image_definitions.is_some() && is_interrupted(&sent) {
+                eprintln!("The later services of the file were not updated.");
+            }
+            sent?;
         }
     }
     match args.flags.plan.dry_run {
@@ -105,10 +108,11 @@ pub(super) async fn restart(args: &ServiceRestartArgs, client: &Client) -> Resul
     }
     for (index, request) in requests.into_iter().enumerate() {
         let later = args.services[index + 1..].join(", ");
-        if send(request, &edit, &args.wait, client).await? == Outcome::Interrupted {
-            ensure!(later.is_empty(), "interrupted: {later} did not restart");
-            return Ok(ExitCode::from(INTERRUPTED));
+        let sent = send(request, &edit, &args.wait, client).await;
+        if !later.is_empty() && is_interrupted(&sent) {
+            eprintln!("These services did not restart: {later}");
         }
+        sent?;
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -142,11 +146,9 @@ async fn request(
     })
 }
 
-#[derive(PartialEq, Eq)]
-enum Outcome {
-    Done,
-    /// The user has pressed Ctrl-C. The cluster continues with the change.
-    Interrupted,
+fn is_interrupted(sent: &Result<()>) -> bool {
+    sent.as_ref()
+        .is_err_and(anyhow::Error::is::<progress::Interrupted>)
 }
 
 async fn send(
@@ -154,21 +156,19 @@ async fn send(
     edit: &ServiceEdit,
     wait: &WaitFlags,
     client: &Client,
-) -> Result<Outcome> {
+) -> Result<()> {
     let name = request.id.clone();
     let answer = call(client.control().update_service(request)).await?;
     warn(&answer.warnings);
     print(&format!("{name}\n"))?;
     if job_runs::explain_edit(&answer.id, edit, client).await || wait.detach {
-        return Ok(Outcome::Done);
+        return Ok(());
     }
     let awaited = Awaited {
         earlier_update: answer.earlier_update_ms.map(Timestamp),
         ..Awaited::new(&answer.id, Aim::Update)?
     };
-    let Some(reports) = progress::follow(client, &[awaited], wait).await? else {
-        return Ok(Outcome::Interrupted);
-    };
+    let reports = progress::follow(client, &[awaited], wait).await?;
     if let Some(wanted) = &edit.set.image {
         let spec = client.service(&answer.id).await?.spec;
         let running = &spec.task.containers[0].image;
@@ -182,7 +182,7 @@ async fn send(
     for report in reports.iter().filter(|_| has_tls) {
         certificate::follow(report, wait, client).await?;
     }
-    Ok(Outcome::Done)
+    Ok(())
 }
 
 /// Whether a service's image is the wanted one, to which the leader may have added a tag and a digest.
@@ -215,12 +215,7 @@ pub(super) async fn rollback(args: &ServiceRollbackArgs, client: &Client) -> Res
     print(&format!("{}\n", args.service))?;
     if !args.wait.detach {
         let awaited = [Awaited::new(&answer.id, Aim::Rollback)?];
-        if progress::follow(client, &awaited, &args.wait)
-            .await?
-            .is_none()
-        {
-            return Ok(ExitCode::from(INTERRUPTED));
-        }
+        progress::follow(client, &awaited, &args.wait).await?;
         guards::wait_for_service(&answer.id, &args.wait, client).await?;
     }
     Ok(ExitCode::SUCCESS)

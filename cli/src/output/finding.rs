@@ -50,7 +50,7 @@ pub(crate) struct Finding {
     /// Whether it is about another node or the whole cluster, so that other hosts find it as well.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) elsewhere: bool,
-    /// Whether clients of a service get no useful answer now. It does not change the exit code.
+    /// Whether clients of a service get no useful answer now.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) outage: bool,
     /// Whether no engine answers on the host. `up --docker` then installs or starts one.
@@ -116,7 +116,7 @@ impl Finding {
         lines.filter_map(Result::ok).collect()
     }
 
-    /// A problem keeps its name, because it decides the exit code.
+    /// A problem keeps its name, because it is more than trouble of a service.
     fn label(&self) -> &'static str {
         match self.level {
             Level::Warning if self.outage => "outage",
@@ -157,7 +157,9 @@ pub(crate) fn report(findings: &[Finding], format: Format) -> Result<ExitCode> {
         }
         Format::Table => print(&table(findings))?,
     }
-    let broken = findings.iter().any(|found| found.level == Level::Problem);
+    let broken = findings
+        .iter()
+        .any(|found| found.level == Level::Problem || found.outage);
     Ok(if broken {
         ExitCode::FAILURE
     } else {

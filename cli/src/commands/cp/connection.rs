@@ -2,7 +2,7 @@
 
 use std::io::{self, Cursor, Read, Write};
 
-use anyhow::{Context, Result, anyhow, bail};
+use anyhow::{Context, Result, bail};
 use prost::bytes::Bytes;
 use swarmlet_proto::v1;
 use swarmlet_proto::v1::exec_input::Kind as Input;
@@ -103,7 +103,7 @@ impl Connection {
         };
         let passed = tokio::select! {
             passed = passed => passed,
-            () = interrupted => Err(anyhow!("interrupted: no file was changed")),
+            () = interrupted => Err(crate::progress::Interrupted::after_saying("The copy was interrupted. No file was changed.")),
         };
         passed.and(reader.await?)
     }

@@ -12,7 +12,7 @@ use swarmlet_core::model::{AppliedAction, Timestamp, UpdateStatus};
 use swarmlet_core::verdict::Aim;
 use swarmlet_proto::v1::planned_change::Change;
 
-use super::outcome::{INTERRUPTED, report, report_ports};
+use super::outcome::{report, report_ports};
 use super::{Changes, Put, plan, removal, warn_once};
 use crate::args::StackDeployArgs;
 use crate::client::{Client, call};
@@ -73,9 +73,7 @@ pub(super) async fn deploy(
     if args.wait.detach {
         return Ok(ExitCode::SUCCESS);
     }
-    let Some(reports) = progress::follow(client, &awaited, &args.wait).await? else {
-        return Ok(ExitCode::from(INTERRUPTED));
-    };
+    let reports = progress::follow(client, &awaited, &args.wait).await?;
     report_ports(&reports, &args.wait, client).await?;
     Ok(ExitCode::SUCCESS)
 }

@@ -18,9 +18,6 @@ use crate::commands::{certificate, guards};
 use crate::output::{print, title};
 use crate::progress::{self, Ended, Failed};
 
-/// The exit code after Ctrl-C, as in a shell. The verdict is unknown, so it must not be 0.
-pub(crate) const INTERRUPTED: u8 = 130;
-
 /// Prints the changes of a deployment that has started, and waits for its verdict. `services` are the names in the files.
 ///
 /// # Errors
@@ -48,14 +45,11 @@ pub(crate) async fn wait(
     if flags.detach {
         return Ok(ExitCode::SUCCESS);
     }
-    let Some(ended) = progress::follow_deployment(client, deployment, flags).await? else {
-        return Ok(ExitCode::from(INTERRUPTED));
-    };
     let Ended {
         deployment,
         reports,
         rollback,
-    } = ended;
+    } = progress::follow_deployment(client, deployment, flags).await?;
     let Deployment { stack, number, .. } = &deployment;
     let Some(failure) = &deployment.failure else {
         let scope = v1::GuardScope {
@@ -76,10 +70,9 @@ pub(crate) async fn wait(
         failed.advice.pop();
     }
     match rollback {
-        Some(rollback) => match roll_back(&rollback, failure, flags, client).await? {
-            Some(result) => failed.advice.insert(0, result),
-            None => return Ok(ExitCode::from(INTERRUPTED)),
-        },
+        Some(rollback) => failed
+            .advice
+            .insert(0, roll_back(&rollback, failure, flags, client).await?),
         None => failed.advice.extend(way_back(&deployment, client).await),
     }
     bail!(failed)
@@ -122,24 +115,24 @@ pub(crate) fn report(kind: &str, name: &str, what: &dyn Display) -> Result<()> {
     Ok(print(&format!("{:<7}  {name}  {what}\n", title(kind)))?)
 }
 
-/// Follows the rollback after a failure, and describes its result. Returns `None` if the user presses Ctrl-C.
+/// Follows the rollback after a failure, and describes its result.
 async fn roll_back(
     rollback: &Deployment,
     cause: &Failure,
     flags: &WaitFlags,
     client: &Client,
-) -> Result<Option<String>> {
+) -> Result<String> {
     eprintln!("The deployment failed: {}", cause.reason);
     report_changes(rollback, &[], client).await?;
     let ended = progress::follow_deployment(client, rollback, flags).await?;
     let (stack, target) = (&rollback.stack, rollback.restores.unwrap_or_default());
-    Ok(ended.map(|ended| match ended.deployment.failure {
+    Ok(match ended.deployment.failure {
         None => format!("Stack {stack} was rolled back to deployment {target}."),
         Some(failure) => format!(
             "The rollback to deployment {target} also failed: {}",
             failure.reason
         ),
-    }))
+    })
 }
 
 /// Names the command that returns to the last success, if the failure is the latest deployment and no rollback.
@@ -183,6 +176,8 @@ pub(super) async fn report_ports(
         for line in address_lines(&one.ports, &ports) {
             report("service", &one.progress.name, &line)?;
         }
+    }
+    for one in reports {
         certificate::follow(one, flags, client).await?;
     }
     Ok(())

@@ -37,7 +37,6 @@ use swarmlet_core::model::{Forward, Node, Role};
 use swarmlet_core::selftest::{LEASE, SCHEMA};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-use super::deploy::outcome::INTERRUPTED;
 use crate::args::{Format, SelftestArgs};
 use crate::client::Client;
 use crate::output::{natural, print};
@@ -143,7 +142,7 @@ pub(crate) async fn run(args: &SelftestArgs, target: &Target) -> Result<ExitCode
             ),
         };
         eprintln!("The test was interrupted, and has no result. {rest}");
-        return Ok(ExitCode::from(INTERRUPTED));
+        return Err(crate::progress::Interrupted.into());
     };
     if let Some(error) = loss {
         return Err(error.context("the test has no result"));

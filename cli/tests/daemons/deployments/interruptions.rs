@@ -8,18 +8,20 @@ use rustix::process::{Pid, Signal, kill_process};
 use crate::cluster::Cluster;
 
 #[test]
-fn an_interrupted_wait_for_an_update_exits_with_130() {
+fn an_interrupted_wait_exits_with_130() {
     let cluster = Cluster::with_workers(0);
     cluster.typed(
         "service create --detach --name=web --update-monitor=5m --rollback-monitor=5m /bin/sleep 600",
     );
     cluster.prints("service ls", "1/1");
     for change in [
-        &["update", "--env-add=A=1"][..],
-        &["restart"],
-        &["rollback"],
+        "update --env-add=A=1 web",
+        "restart web",
+        "rollback web",
+        "scale web=2",
+        "create --update-monitor=5m /bin/sleep 600",
     ] {
-        let args = [&["service"], change, &["web"]].concat();
+        let args = Vec::from_iter(["service"].into_iter().chain(change.split(' ')));
         let mut command = cluster.command_of(env!("CARGO_BIN_EXE_swarmlet").as_ref(), 0, &args);
         command.stdout(Stdio::null()).stderr(Stdio::piped());
         let mut client = command.spawn().unwrap();
