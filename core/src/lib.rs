@@ -63,8 +63,8 @@ pub use observe::{
     condition, events, exec, findings, logs, metrics, notifications, selftest, usage, viewer,
 };
 pub use rollout::{
-    admission, defaults, deployment, difference, edit, placeholders, plan, release, safe_rollback,
-    secret_variables, verdict,
+    admission, defaults, deployment, difference, edit, openings, placeholders, plan, release,
+    safe_rollback, secret_variables, verdict,
 };
 pub use round::next_deadline;
 use tasks::removal_order;

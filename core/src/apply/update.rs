@@ -361,7 +361,7 @@ pub(super) fn roll_back(
         begin(state, change, id, UpdateState::RollbackStarted, &message);
         return Ok(gate::lift(state, change, id));
     }
-    let mut spec = rollback_spec(state, service)?.clone();
+    let (mut spec, kept) = rollback_spec(state, service)?;
     // If the user has scaled the service since, the reason was its load, which has not changed.
     if !state.is_format_1() {
         spec.mode = service.spec.mode;
@@ -375,7 +375,10 @@ pub(super) fn roll_back(
         spec.keep_backup_methods(&service.spec);
     }
     let lost = rules::guards::lost(&service.spec, &spec);
-    let message = &rules::guards::with_warning(message, lost);
+    let message = &match kept {
+        Some(_) => rules::guards::with_kept(message, kept),
+        None => rules::guards::with_warning(message, lost),
+    };
     // A version that failed is not kept for a later rollback.
     let previous = is_deployed(state, service).then(|| Box::new(service.spec.clone()));
     let remade = remakes(state, &service.spec, &spec);
@@ -410,22 +413,23 @@ pub(super) fn roll_back(
     Ok(changed)
 }
 
-/// The specification that a rollback would restore.
+/// The specification that a rollback would restore, and the protection that it keeps.
 ///
 /// # Errors
 /// There is no previous specification, or another service now uses one of its ports, or something that it needs was
 /// removed.
-pub(crate) fn rollback_spec<'a>(
+pub(crate) fn rollback_spec(
     state: &State,
-    service: &'a Service,
-) -> Result<&'a ServiceSpec, Rejection> {
-    let spec = service.previous_spec.as_deref().ok_or_else(|| {
+    service: &Service,
+) -> Result<(ServiceSpec, Option<String>), Rejection> {
+    let mut spec = service.previous_spec.as_deref().cloned().ok_or_else(|| {
         Rejection::NoPreviousSpec(service.spec.name.clone(), nothing_before(service))
     })?;
+    let kept = rules::protection::keep_alone(state, &service.spec, &mut spec);
     check_ports(state, &service.id, &spec.ports)?;
-    network::check(state, spec)?;
-    file::check(state, spec)?;
-    Ok(spec)
+    network::check(state, &spec)?;
+    file::check(state, &spec)?;
+    Ok((spec, kept))
 }
 
 /// Whether tasks of the previous specification can still start. Unlike a rollback, they claim no published port.

@@ -35,6 +35,9 @@ pub(crate) const ROLLED_BACK_DUE_TO: &str = "update rolled back due to ";
 /// Separates the message of a rollback from its warning.
 pub(crate) const BEFORE_WARNING: &str = "; warning: ";
 
+/// Begins the sentence about the protection that a rollback does not undo.
+pub(crate) const ROLLBACK_KEEPS: &str = "the rollback keeps ";
+
 /// Part of the warning about a port that a change leaves unprotected.
 pub(crate) const ITS_GUARD: &str = "its guard";
 
@@ -138,6 +141,7 @@ mod tests {
             (ROLLED_BACK_DUE_TO, "update rolled back due to "),
             (BEFORE_WARNING, "; warning: "),
             (ITS_GUARD, "its guard"),
+            (ROLLBACK_KEEPS, "the rollback keeps "),
             (ONE_HOST, "note: all replicas"),
             (TWO_WRITERS, "warning: risk of two writers"),
             (NOT_ON_REGISTRY, "could not be accessed on a registry"),

@@ -5,6 +5,7 @@ pub mod defaults;
 pub mod deployment;
 pub mod difference;
 pub mod edit;
+pub mod openings;
 pub mod placeholders;
 pub mod plan;
 pub mod release;

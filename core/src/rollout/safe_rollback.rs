@@ -75,6 +75,20 @@ pub fn check(state: &State, service: &Service, earlier: &ServiceSpec) -> Result<
     conflict(service, &tasks, earlier).map_or(Ok(()), Err)
 }
 
+/// The specification to which `service rollback` returns, and a note about the protection that it keeps.
+#[must_use]
+pub fn earlier_version(state: &State, service: &Service) -> Option<(ServiceSpec, Option<String>)> {
+    let mut spec = service.previous_spec.as_deref()?.clone();
+    let kept = crate::rules::protection::keep_alone(state, &service.spec, &mut spec);
+    Some((spec, kept.map(|kept| protection_note(&kept))))
+}
+
+pub(crate) fn protection_note(kept: &str) -> String {
+    format!(
+        "note: {kept}: to change that, update the service's ports, or deploy with --allow-unguarded"
+    )
+}
+
 /// The command that undoes the failed change of a stack, and nothing else.
 #[must_use]
 pub fn stack_command(stack: &str) -> String {

@@ -1,6 +1,6 @@
 //! Finds the guards of a name, and the guard that a change removes. `apply` names that one in the message of a rollback.
 
-use crate::model::released_texts::{BEFORE_WARNING, ITS_GUARD};
+use crate::model::released_texts::{BEFORE_WARNING, ITS_GUARD, ROLLBACK_KEEPS};
 use crate::model::{PortSpec, RouteOption, ServiceSpec};
 
 /// Looks at the routes of the name, of its wildcard and of all names, until one of them has every path.
@@ -49,11 +49,7 @@ pub(crate) fn lost(before: &ServiceSpec, after: &ServiceSpec) -> Option<String> 
 }
 
 /// Like [`lost`], for one kind of guard.
-pub(crate) fn lost_kind(
-    before: &ServiceSpec,
-    after: &ServiceSpec,
-    guard: RouteOption,
-) -> Option<String> {
+fn lost_kind(before: &ServiceSpec, after: &ServiceSpec, guard: RouteOption) -> Option<String> {
     let (guarded, open): (Vec<PortSpec>, Vec<PortSpec>) = before
         .ports
         .iter()
@@ -91,8 +87,16 @@ pub(crate) fn with_warning(message: &str, lost: Option<String>) -> String {
     )
 }
 
-/// The reverse of [`with_warning`].
-pub(crate) fn warning_in(message: &str) -> Option<String> {
-    Some(message.rsplit_once(BEFORE_WARNING)?.1.to_owned())
-        .filter(|warning| warning.contains(ITS_GUARD))
+/// Adds the protection that a rollback keeps to its message.
+pub(crate) fn with_kept(message: &str, kept: Option<String>) -> String {
+    kept.map_or_else(|| message.to_owned(), |kept| format!("{message}; {kept}"))
+}
+
+/// What [`with_warning`] or [`with_kept`] has added to a message.
+pub(crate) fn remark_in(message: &str) -> &str {
+    let warning = message
+        .rfind(BEFORE_WARNING)
+        .filter(|at| message[*at..].contains(ITS_GUARD));
+    let start = message.rfind(&format!("; {ROLLBACK_KEEPS}")).or(warning);
+    start.map_or("", |start| &message[start..])
 }

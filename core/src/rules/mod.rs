@@ -28,6 +28,7 @@ pub(crate) mod network;
 pub(crate) mod placement;
 pub(crate) mod port_numbers;
 pub(crate) mod private_ports;
+pub(crate) mod protection;
 pub(crate) mod release;
 mod run;
 pub(crate) mod slot;

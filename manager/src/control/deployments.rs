@@ -335,6 +335,7 @@ impl Rollback {
         let lost = deployment::rollback_warnings(state, &parts).into_iter();
         let lost = lost.chain(deployment::limited_by_rollback(state, target));
         let mut warnings: Vec<String> = lost.map(|text| format!("warning: {text}")).collect();
+        warnings.extend(deployment::protected_in_rollback(state, target));
         for part in &parts {
             if let StackChange::PutService { spec, .. } = part {
                 warnings.extend(losses::of_spec(state, spec, &[], request.allow_data_loss)?);

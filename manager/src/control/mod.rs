@@ -231,8 +231,11 @@ impl Control for ControlService {
                 expected: expected(service, request.expected),
                 message: MANUAL_ROLLBACK.to_owned(),
             };
-            let previous = service.previous_spec.as_deref();
+            let (previous, kept) =
+                swarmlet_core::safe_rollback::earlier_version(state, service).unzip();
+            let previous = previous.as_ref();
             let mut warnings = specs::check_rollback(state, service, &request)?;
+            warnings.extend(kept.flatten());
             warnings.extend(ports::access_warnings(state, previous));
             warnings.extend(ports::opened_routes(state, previous));
             Ok((Some(command), (service.id.to_string(), warnings)))

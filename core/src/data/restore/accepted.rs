@@ -138,6 +138,7 @@ fn earlier(backup: &State, saved: &Service) -> Option<ServiceSpec> {
     (spec.mode, spec.autoscale) = (saved.spec.mode, saved.spec.autoscale);
     spec.task.renew_credentials(&saved.spec.task);
     spec.renew_port_secrets(&saved.spec);
+    crate::rules::protection::keep_alone(backup, &saved.spec, &mut spec);
     spec.keep_marks(&saved.spec);
     Some(spec)
 }

@@ -57,11 +57,11 @@ use crate::model::{
 use crate::random::Random;
 use crate::rerun::needs_another_run;
 use crate::rules;
-use crate::rules::guards::with_warning;
+use crate::rules::guards::with_kept;
 use crate::state::State;
 use crate::verdict::{self, Aim, Goal, Report, Verdict};
 
-pub use rollback::{NoRollback, limited_by_rollback, rollback, target};
+pub use rollback::{NoRollback, limited_by_rollback, protected_in_rollback, rollback, target};
 pub use warnings::{rollback_warnings, warnings};
 
 /// How long staged changes wait for the next one. A client sends one request after the other.
@@ -360,13 +360,13 @@ fn proceed(state: &State, deployment: &Deployment, now: Timestamp) -> Vec<Comman
         now,
     )
     .unwrap_or_default();
-    let lost = rolls_back
-        .then(|| rollback::lost_guard(state, &deployment.stack))
+    let kept = rolls_back
+        .then(|| rollback::kept_protection(state, &deployment.stack))
         .flatten();
     vec![Command::EndDeployment(Box::new(DeploymentEnd {
         id: deployment.id.clone(),
         failure: failure.map(|failure| Failure {
-            reason: with_warning(&cut(outage + &failure.reason, MAX_REASON_BYTES), lost),
+            reason: with_kept(&cut(outage + &failure.reason, MAX_REASON_BYTES), kept),
             ..failure
         }),
         rolls_back,

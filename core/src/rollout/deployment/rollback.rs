@@ -7,6 +7,7 @@
 //! | jobs and migrations | any change would run them again. One that has yet to start, or to be tried again, is removed. |
 //! | volumes, their marks for backups, and networks | a rollback loses no data |
 //! | registry credentials, certificates and the passwords of guards | the earlier ones may have expired or leaked |
+//! | guards, private ports, and TLS that has had a certificate | nobody has asked to open a port (`rules/protection.rs`) |
 //! | the number of tasks that autoscaling chose | the load has not changed |
 //! | one server for the directory of a database | a second one destroys it |
 //! | whether a user has paused a job | an incident often begins with that |
@@ -22,6 +23,7 @@ use crate::model::{
 };
 use crate::random::Random;
 use crate::restart_policy::is_over;
+use crate::rules::protection::{self, OtherPorts};
 use crate::safe_rollback::{self, DataConflict};
 use crate::second_servers;
 use crate::state::State;
@@ -51,6 +53,12 @@ pub enum NoRollback {
          secret's file and deploy; to roll back further, pass --to with a number from `swarmlet stack history {0}`"
     )]
     OnlyPasswords(String, u32),
+    /// Skipping that change would return to code that the user did not mean.
+    #[error(
+        "stack {0} differs from deployment {1} only in guards, private ports or TLS, which a rollback keeps: to change \
+         them, edit the files and deploy; to roll back further, pass --to with a number from `swarmlet stack history {0}`"
+    )]
+    OnlyProtection(String, u32),
     /// The number is wrong, or too old.
     #[error(
         "stack {0} has no deployment {1}: to list the available deployments, run `swarmlet stack history {0}`"
@@ -132,6 +140,9 @@ fn choose<'a>(
         if differs(state, one) {
             return Ok(one);
         }
+        if latest.restores.is_none() && !restored_specs(state, one).1.is_empty() {
+            return Err(NoRollback::OnlyProtection(name, one.number));
+        }
         let mut secrets = one.services.iter().flat_map(ServiceSpec::password_secrets);
         if latest.restores.is_none()
             && secrets.any(|(_, id)| {
@@ -145,10 +156,19 @@ fn choose<'a>(
     Err(NoRollback::NothingElse(name))
 }
 
-/// The first guard that a rollback of the stack would end.
-pub(super) fn lost_guard(state: &State, stack: &str) -> Option<String> {
-    let mut specs = target(state, stack, None).ok()?.services.iter();
-    specs.find_map(|spec| crate::guards::lost(state, spec))
+/// The protection that a rollback of the stack would keep.
+pub(super) fn kept_protection(state: &State, stack: &str) -> Option<String> {
+    let (_, kept) = restored_specs(state, target(state, stack, None).ok()?);
+    kept.into_iter().next()
+}
+
+/// A note for each service whose protection a [`rollback`] keeps.
+#[must_use]
+pub fn protected_in_rollback(state: &State, target: &Deployment) -> Vec<String> {
+    let (_, kept) = restored_specs(state, target);
+    kept.iter()
+        .map(|kept| safe_rollback::protection_note(kept))
+        .collect()
 }
 
 fn differs(state: &State, target: &Deployment) -> bool {
@@ -198,17 +218,57 @@ fn limit_servers(state: &State, changes: &mut [StackChange]) -> Vec<String> {
     second_servers::limit_all(state, specs.collect(), &staying)
 }
 
-fn earlier_versions(state: &State, target: &Deployment, random: &mut Random) -> Vec<StackChange> {
+fn later_deployments<'a>(state: &'a State, target: &Deployment) -> Vec<&'a Deployment> {
     let mut later = state.history(&target.stack);
     later.retain(|one| one.number > target.number);
+    later
+}
+
+/// Whether a deployment after the target has created the service.
+fn was_added(service: &Service, target: &Deployment, later: &[&Deployment]) -> bool {
+    let name = &service.spec.name;
+    let has_created =
+        |one: &&Deployment| one.started_at == service.created_at && one.has_changed(name);
+    target.spec_of(name).is_none() && later.iter().any(has_created)
+}
+
+/// The specifications of a rollback, and what they keep of the present protection.
+fn restored_specs(state: &State, target: &Deployment) -> (Vec<ServiceSpec>, Vec<String>) {
+    let later = later_deployments(state, target);
     let was_changed = |spec: &&ServiceSpec| later.iter().any(|one| one.has_changed(&spec.name));
-    let specs = target
+    let earlier = target
         .services
         .iter()
         .chain(target.others.iter().filter(was_changed));
-    let specs = specs.filter(|spec| !has_run(state, target, spec));
-    let mut specs: Vec<ServiceSpec> = specs.map(|spec| restored(state, spec)).collect();
+    let earlier = Vec::from_iter(earlier.filter(|spec| !has_run(state, target, spec)));
+    let (mut leaving, mut staying) = (Vec::new(), Vec::new());
+    for service in state.services().filter(|service| !service.removing) {
+        let ports = service.spec.ports.iter();
+        match earlier.iter().find(|spec| spec.name == service.spec.name) {
+            Some(spec) => leaving.extend(ports.filter(|port| {
+                !spec
+                    .ports
+                    .iter()
+                    .any(|old| protection::is_same_route(port, old))
+            })),
+            None if was_added(service, target, &later) => leaving.extend(ports),
+            None => staying.extend(ports),
+        }
+    }
+    let (leaving, staying) = (&leaving[..], &staying[..]);
+    let restore = |spec: &&ServiceSpec| restored(state, spec, OtherPorts { leaving, staying });
+    let (mut specs, kept): (Vec<ServiceSpec>, Vec<_>) = earlier.iter().map(restore).unzip();
     inherit_marks(state, target, &mut specs);
+    (specs, kept.into_iter().flatten().collect())
+}
+
+fn earlier_versions(state: &State, target: &Deployment, random: &mut Random) -> Vec<StackChange> {
+    let (later, (specs, _)) = (
+        later_deployments(state, target),
+        restored_specs(state, target),
+    );
+    let of_ports = specs.iter().flat_map(ServiceSpec::port_secrets);
+    let of_ports = Vec::from_iter(of_ports.filter_map(|(_, id)| id.cloned()));
     let files = target.files.iter();
     let files = files.filter(|id| is_restored(state, target, id));
     let mut changes: Vec<StackChange> = files.cloned().map(StackChange::RestoreFile).collect();
@@ -222,9 +282,7 @@ fn earlier_versions(state: &State, target: &Deployment, random: &mut Random) -> 
                         && !service.has_tasks_of(spec)
                         && will_start(state, service)
                 }
-                None => later.iter().any(|one| {
-                    one.started_at == service.created_at && one.has_changed(&service.spec.name)
-                }),
+                None => was_added(service, target, &later),
             },
         }
     });
@@ -237,6 +295,7 @@ fn earlier_versions(state: &State, target: &Deployment, random: &mut Random) -> 
         !file.replaced
             && is_of(&file.spec.labels, &target.stack)
             && !target.files.contains(&file.id)
+            && !of_ports.contains(&file.id)
     });
     changes.extend(added.map(|file| StackChange::RetireFile(file.id.clone())));
     changes
@@ -273,9 +332,15 @@ fn will_start(state: &State, service: &Service) -> bool {
         && !tasks.any(|task| !service.is_outdated(task) && is_settled(task))
 }
 
-fn restored(state: &State, earlier: &ServiceSpec) -> ServiceSpec {
-    let mut spec = earlier.clone();
-    if let Some(service) = state.service_named(&spec.name) {
+fn restored(
+    state: &State,
+    earlier: &ServiceSpec,
+    others: OtherPorts<'_>,
+) -> (ServiceSpec, Option<String>) {
+    let (mut spec, service) = (earlier.clone(), state.service_named(&earlier.name));
+    let current = service.map_or(&[][..], |service| &service.spec.ports);
+    let kept = protection::keep(state, current, &mut spec, others);
+    if let Some(service) = service {
         keep_autoscaling(&service.spec, &mut spec);
         keep_pause(&service.spec, &mut spec);
         spec.task.renew_credentials(&service.spec.task);
@@ -283,7 +348,7 @@ fn restored(state: &State, earlier: &ServiceSpec) -> ServiceSpec {
         spec.keep_marks(&service.spec);
         continue_service(state, service, &mut spec);
     }
-    spec
+    (spec, kept)
 }
 
 /// Keeps the mark of a volume that another service had in the deployment, for example before it was renamed.

@@ -130,6 +130,14 @@ fn digest(part: Option<&Part>) -> u64 {
     1 + u64::from((hash >> 16) ^ (hash & 0xffff))
 }
 
+impl Undone {
+    pub(crate) fn is_of_port(&self) -> bool {
+        self.key
+            .as_ref()
+            .is_some_and(|key| key.starts_with("ports"))
+    }
+}
+
 impl fmt::Display for Undone {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self {

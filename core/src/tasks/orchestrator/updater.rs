@@ -49,7 +49,7 @@ use crate::model::{
     UpdateOrder, UpdateState, UpdateStatus, Version,
 };
 use crate::restart_policy::is_over;
-use crate::rules::guards::{warning_in, with_warning};
+use crate::rules::guards::remark_in;
 use crate::scheduler;
 use crate::state::State;
 use crate::{operations, primary};
@@ -483,7 +483,7 @@ impl Update<'_> {
                         Some(cause) => {
                             format!("rollback completed; the update had failed due to {cause}")
                         }
-                        None => with_warning("rollback completed", warning_in(&status.message)),
+                        None => format!("rollback completed{}", remark_in(&status.message)),
                     };
                     end(self.service, UpdateState::RollbackCompleted, &message)
                 }

@@ -22,7 +22,7 @@
 //! | a misspelt key would end a guard | the file is refused (`compat/compose/src/guard_keys.rs`) |
 //! | a removal would open a route that relies on the guard | it is refused, unless the user allows that (`inherited.rs`) |
 //! | a stack is removed service by service | a guarded route stays, without tasks, while others rely on it (`tasks/removal.rs`) |
-//! | a rollback returns to a version without the guard | the guard ends, with a warning |
+//! | a rollback returns to a version without the guard | the guard stays (`rules/protection.rs`) |
 //! | a rollback returns to earlier passwords of the same secret | the current ones stay |
 
 mod inherited;
@@ -101,8 +101,8 @@ pub(crate) fn still_open(state: &State, service: &Service) -> Option<String> {
         .any(|(task, node)| task.is_member() && !exposed(&service.spec, task, node).is_empty());
     is_open.then(|| {
         format!(
-            "old tasks of service {} are still reachable directly on their nodes, bypassing the password or IP \
-             allowlist: deploy a version that works. A rollback would remove that protection",
+            "old tasks of service {} are still reachable directly from other containers, bypassing the password or \
+             IP allowlist: deploy a version that works",
             service.spec.name
         )
     })
@@ -271,7 +271,7 @@ fn delayed(state: &State, spec: &ServiceSpec) -> Option<String> {
     let is_first = guarded(before).next().is_none() && guarded(spec).next().is_some();
     (is_first && spec.release.percent().is_some()).then(|| {
         format!(
-            "the old tasks of service {} stay reachable directly on their nodes, bypassing the new password or IP \
+            "the old tasks of service {} stay reachable directly from other containers, bypassing the new password or IP \
              allowlist, until the canary or blue-green update has finished",
             spec.name
         )

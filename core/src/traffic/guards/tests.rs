@@ -133,7 +133,7 @@ fn a_guard_does_not_wait_for_the_handover_of_its_port() {
 }
 
 #[test]
-fn a_rollback_keeps_the_current_passwords_and_names_a_lost_guard() {
+fn a_rollback_keeps_the_current_passwords_and_a_new_guard() {
     let guarded = ["a.test/ basic-auth=users"];
     let mut world = running(&guarded);
     put_secret(&mut world, 2, "ann:two");
@@ -158,7 +158,7 @@ fn a_rollback_keeps_the_current_passwords_and_names_a_lost_guard() {
     });
     assert_eq!(
         roll_back(&mut world),
-        "failed; warning: port 80 (a.test) of service web loses its guard basic-auth"
+        "failed; the rollback keeps basic-auth on port 80 (a.test) for service web"
     );
     world.pass(Duration::from_secs(60));
     world.settle();
@@ -172,7 +172,7 @@ fn a_rollback_keeps_the_current_passwords_and_names_a_lost_guard() {
         status
             .unwrap()
             .message
-            .starts_with("rollback completed; warning: port 80")
+            .starts_with("rollback completed; the rollback keeps basic-auth")
     );
 }
 

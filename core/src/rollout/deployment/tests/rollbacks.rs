@@ -232,7 +232,7 @@ fn a_stack_that_other_commands_made_can_be_returned_to() {
 }
 
 #[test]
-fn no_rollback_ends_a_guard_in_silence_or_for_a_password() {
+fn no_rollback_ends_a_guard_or_restores_a_password() {
     let mut shop = Shop::new();
     shop.rolls_back = true;
     shop.deploy(&[published("web", 80)]);
@@ -247,7 +247,7 @@ fn no_rollback_ends_a_guard_in_silence_or_for_a_password() {
         shop.run();
     }
     assert!(
-        shop.reason(2).ends_with("loses its guard basic-auth"),
+        shop.reason(2).contains("the rollback keeps basic-auth"),
         "{}",
         shop.reason(2)
     );
