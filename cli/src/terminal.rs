@@ -2,6 +2,7 @@
 
 use std::io::{self, IsTerminal};
 
+use rustix::fs::{FileType, Stat, fstat, tell};
 use rustix::termios::{OptionalActions, Termios, tcgetattr, tcgetwinsize, tcsetattr};
 use swarmlet_proto::v1;
 use tokio::signal::unix::{Signal, SignalKind, signal};
@@ -81,14 +82,39 @@ pub(crate) fn has_piped_input() -> bool {
     !is_input() && rustix::io::ioctl_fionread(io::stdin()).is_ok_and(|bytes| bytes > 0)
 }
 
+/// Whether standard input is a file with content, of which nothing was read. A script that a shell reads has moved on.
+pub(crate) fn has_unread_file() -> bool {
+    let is_file =
+        |found: Stat| FileType::from_raw_mode(found.st_mode).is_file() && found.st_size > 0;
+    fstat(io::stdin()).is_ok_and(is_file) && tell(io::stdin()) == Ok(0)
+}
+
+/// Whether standard input is a file, a pipe or a socket, and not a device such as a terminal or `/dev/null`.
+pub(crate) fn is_redirected() -> bool {
+    fstat(io::stdin()).is_ok_and(|found| !FileType::from_raw_mode(found.st_mode).is_char_device())
+}
+
 /// Asks for a yes. The end of the input means no.
 pub(crate) fn confirmed() -> io::Result<bool> {
-    eprint!("Type yes to continue (--yes skips this prompt): ");
+    answers_yes("Type yes to continue (--yes skips this prompt): ")
+}
+
+fn answers_yes(prompt: &str) -> io::Result<bool> {
+    eprint!("{prompt}");
     let mut answer = String::new();
     if io::stdin().read_line(&mut answer)? == 0 {
         eprintln!();
     }
     Ok(answer.trim() == "yes")
+}
+
+/// Asks a user at a terminal for a yes. A script never agrees.
+pub(crate) async fn agrees(prompt: &str) -> io::Result<bool> {
+    if !is_input() || !io::stderr().is_terminal() {
+        return Ok(false);
+    }
+    let prompt = prompt.to_owned();
+    tokio::task::spawn_blocking(move || answers_yes(&prompt)).await?
 }
 
 /// Says what will happen, and asks a user at a terminal. Scripts continue without a question.

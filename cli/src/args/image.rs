@@ -51,9 +51,12 @@ pub(crate) struct ImageRmArgs {
 /// Which images `stack deploy` builds, and where.
 #[derive(Debug, Args)]
 pub(crate) struct BuildFlags {
-    /// Also build the services that have both `build` and `image`
+    /// Build a service with `build` and `image` even if a registry has that image
     #[arg(long)]
     pub(crate) build: bool,
+    /// Build no image
+    #[arg(long, conflicts_with_all = ["build", "build_on"])]
+    pub(crate) no_build: bool,
     /// Build images on this node instead of on this computer
     #[arg(long, value_name = "NODE")]
     pub(crate) build_on: Option<String>,

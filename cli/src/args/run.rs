@@ -7,7 +7,7 @@ use super::ProjectFlags;
 /// `swarmlet run`.
 #[derive(Debug, Args)]
 pub(crate) struct RunArgs {
-    /// Pass standard input to the command
+    /// Pass a terminal's input to the command; a file or a pipe is always passed on
     #[arg(short, long, help_heading = "Input and terminal")]
     pub(crate) interactive: bool,
     /// Run the command in a terminal

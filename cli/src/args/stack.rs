@@ -274,9 +274,10 @@ pub(crate) struct StackRmArgs {
 /// The flag of commands that remove services.
 #[derive(Debug, Args)]
 pub(crate) struct UnguardedFlag {
-    /// Remove a service even if another service's route becomes public
+    /// Continue even if a route becomes public
     ///
-    /// This happens if that route relies on the guard (password or IP allowlist) of the removed service.
+    /// This happens if the route relies on the guard (password or IP allowlist) of a removed service, or if a deployment
+    /// undoes a guard or a private address that `service update` has added, or a rollback has kept.
     #[arg(long)]
     pub(crate) allow_unguarded: bool,
 }

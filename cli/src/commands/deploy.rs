@@ -13,6 +13,7 @@ mod networks;
 mod notes;
 mod one_by_one;
 pub(super) mod outcome;
+pub(super) mod override_file;
 mod preview;
 pub(super) mod provenance;
 #[cfg(test)]
@@ -25,13 +26,13 @@ use std::time::Instant;
 use anyhow::{Result, anyhow, bail, ensure};
 use prost::Message;
 use ring::rand::SystemRandom;
-use swarmlet_compose::{Stack, is_of};
+use swarmlet_compose::{Deployed, Stack, is_of};
 use swarmlet_core::edit::Direction;
 use swarmlet_core::model::{
     DeploymentId, ExpiryChange, MAX_SPEC_BYTES, NetworkSpec, Property, Provenance, Service,
     ServiceId, ServiceSpec, StackBuild,
 };
-use swarmlet_core::{data_warnings, deployment, placeholders};
+use swarmlet_core::{data_warnings, deployment, openings, placeholders};
 use swarmlet_proto::v1;
 use swarmlet_proto::v1::planned_change::Change;
 use swarmlet_proto::v1::update_service_request::Change as Asked;
@@ -67,6 +68,7 @@ struct Put {
 /// The cluster has refused the deployment, and nothing has changed; or the deployment has failed.
 pub(super) async fn deploy(
     mut stack: Stack,
+    deployed: &Deployed,
     args: &StackDeployArgs,
     began: Instant,
     client: &Client,
@@ -81,13 +83,13 @@ pub(super) async fn deploy(
     (own.commit, own.is_dirty) = provenance::commit(&stack.directory)
         .await
         .unwrap_or_default();
-    if super::image::stack::warn_of_skipped(&stack, args) {
-        (own.commit, own.is_dirty) = Default::default();
-    }
     let preview = preview::Preview::of(&stack.name, args.expires, client).await?;
     let expiry = preview.expiry;
-    if preview.renames_builds {
-        super::image::stack::rename_builds(&mut stack, args, client).await?;
+    if super::image::origin::choose(&mut stack, preview.renames_builds, deployed, args, client)
+        .await?
+    {
+        // The code that runs may be of another commit.
+        (own.commit, own.is_dirty) = Default::default();
     }
     if preview.expires() {
         stack.rename_hosts();
@@ -107,6 +109,7 @@ pub(super) async fn deploy(
             Some(plan::PlannedStack {
                 name: stack.name.clone(),
                 is_preview: preview.expires(),
+                builds: !built.is_empty(),
                 step: preview.step(&stack.name),
             }),
             all,
@@ -222,6 +225,16 @@ impl<'a> Changes<'a> {
         });
         let services: Vec<Put> = services.collect();
         services.iter().try_for_each(Put::check_size)?;
+        for put in services.iter().filter(|_| !args.unguarded.allow_unguarded) {
+            let old = existing.get(&put.spec.name);
+            if let Some(loss) =
+                old.and_then(|old| openings::undone_protection(&old.spec, &put.spec))
+            {
+                bail!(
+                    "{loss}: write the same protection in the Compose file; to remove it, pass --allow-unguarded"
+                );
+            }
+        }
         notes::print(stack, &existing, &args.plan);
         let running = existing.values().map(|service| &service.spec);
         let at_risk = hidden::warnings(stack, running, |name| files.brings_config(name));
@@ -353,7 +366,7 @@ async fn put_networks(stack: &Stack, client: &Client) -> Result<Vec<v1::CreateNe
     Ok(compared.put.iter().map(request).collect())
 }
 
-/// The services of the cluster that have names in the files, and the other ones of this stack.
+/// The services of the cluster that have names in the files, and those of this stack that the files no longer have.
 async fn services(
     stack: &Stack,
     client: &Client,
@@ -371,8 +384,8 @@ async fn services(
                 "service {name} already exists and is not part of stack {}: rename one of them",
                 stack.name
             ),
-            (false, true) => unused.push(service),
-            (false, false) => {}
+            (false, true) if !stack.inactive.contains(&name) => unused.push(service),
+            (false, _) => {}
         }
     }
     Ok((existing, unused))

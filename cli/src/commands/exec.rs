@@ -41,8 +41,11 @@ pub(crate) async fn run(args: ExecArgs, client: &Client) -> Result<ExitCode> {
     wiring.check()?;
     warn_of_secrets("the command", &args.command);
     warn_of_secrets("--env of exec", &args.env);
-    let session = Session::open(Input::Start(start(args)?), client).await?;
-    minding_input(wiring.interactive, session.converse(wiring)).await
+    minding_input(wiring.interactive, async {
+        let session = Session::open(Input::Start(start(args)?), client).await?;
+        session.converse(wiring).await
+    })
+    .await
 }
 
 /// Warns of `{{secret "NAME"}}` in words that no node fills.
@@ -50,11 +53,17 @@ pub(super) fn warn_of_secrets(place: &str, words: &[String]) {
     super::warn(secret_variables::stays_text(place, words, None).as_slice());
 }
 
-/// Runs a command, and warns if it does not get its piped input: a restore would look successful.
+/// Runs a command unless it would not get the file at standard input: a restore would look successful. Data in a pipe may be
+/// meant for a later command of the script, so it is only a warning.
 pub(super) async fn minding_input(
     interactive: bool,
     command: impl Future<Output = Result<ExitCode>>,
 ) -> Result<ExitCode> {
+    if !interactive && terminal::has_unread_file() {
+        bail!(
+            "the command would not get the file at standard input: add -i to pass it on (without -t), or </dev/null to ignore it"
+        );
+    }
     let warn = || {
         let is_lost = !interactive && terminal::has_piped_input();
         if is_lost {

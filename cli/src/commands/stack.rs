@@ -23,6 +23,7 @@ use crate::args::{
 use crate::client::{Client, ClientError};
 use crate::output::{StackRow, Style, list, print};
 use crate::remote::Target;
+use crate::terminal;
 
 /// Runs a `stack` command.
 ///
@@ -40,8 +41,13 @@ pub(crate) async fn run(command: StackCommand, target: &Target) -> Result<ExitCo
             let input = Input::new(&args.compose)?;
             input.check()?;
             let client = target.connect().await?;
-            let stack = input.stack(&deployed(&client).await?)?;
-            return deploy::deploy(stack, &args, began, &client).await;
+            let deployed = deployed(&client).await?;
+            let stack = input.stack(&deployed)?;
+            if !args.wait.quiet {
+                eprintln!("Read {}", stack.files.join(", "));
+            }
+            deploy::override_file::confirm(&stack, &input, &deployed, &args).await?;
+            return deploy::deploy(stack, &deployed, &args, began, &client).await;
         }
         command => command,
     };
@@ -90,8 +96,12 @@ pub(crate) async fn run_once(mut args: RunArgs, client: &Client) -> Result<ExitC
         client,
     )
     .await?;
+    args.interactive |= !args.tty && terminal::has_piped_input();
+    let job = super::job_request::asked_for(&args, client).await?;
+    // As in Compose. A pipe may get its data later.
+    args.interactive |= !args.tty && job.is_none() && terminal::is_redirected();
     exec::minding_input(args.interactive, async {
-        match super::job_request::asked_for(&args, client).await? {
+        match job {
             Some(job) => super::job_request::run(&job, client).await,
             None => super::run::run(args, client).await,
         }

@@ -55,8 +55,8 @@ fn advice(place: &str, service: &str) -> String {
             "remove that entry, and add its name to the aliases of {service} in the network"
         ),
         _ => format!(
-            "use the name {service} instead; if the application accepts only IP addresses, publish the port of \
-             {service} and use a node's address"
+            "to connect to {service}, use its name, or else publish its port and use a node's address; in a list of \
+             trusted proxies, write the subnet of the network, which `swarmlet network ls` shows"
         ),
     }
 }

@@ -46,8 +46,14 @@ const KEYS: [&str; 25] = [
 pub struct Build {
     /// The name of the result: `image`, or else a name made of those of the stack and the service.
     pub image: String,
-    /// Whether each deployment builds the image. Otherwise, only `--build` does.
+    /// Whether the image is built. The caller may still decide so for a service with `image`.
     pub always: bool,
+    /// Whether `pull_policy` asks for the image of a registry.
+    #[serde(skip)]
+    pub is_pulled: bool,
+    /// The files of all secrets of the stack, which must not get into the image.
+    #[serde(skip)]
+    pub secret_files: Vec<String>,
     /// A directory, or the URL of a Git repository or an archive.
     pub context: String,
     /// A path; with a URL as the context, a path in that context. `None` is the default name.
@@ -91,7 +97,7 @@ pub struct Build {
     pub additional_contexts: BTreeMap<String, BuildContext>,
     /// BuildKit's entitlements, such as `network.host`.
     pub entitlements: Vec<String>,
-    /// Mistakes in a section that only `--build` uses. Without that flag, they do not prevent a deployment.
+    /// Mistakes in the section of a service with `image`. They prevent only a build.
     #[serde(skip)]
     pub mistakes: Option<Errors>,
 }
@@ -142,9 +148,11 @@ pub(crate) fn read(service: &Item<'_>, image: &str, project: &Project<'_>) -> Op
         }
         return None;
     };
-    let always = image.is_empty() || asked.is_some();
+    let policy = policy.as_ref().and_then(Item::text).unwrap_or_default();
+    let is_certain = image.is_empty() || asked.is_some();
+    let always = is_certain || policy == "never";
     let deferred = Log::default();
-    let section = match always {
+    let section = match is_certain {
         true => section,
         false => section.with_log(&deferred),
     };
@@ -154,6 +162,8 @@ pub(crate) fn read(service: &Item<'_>, image: &str, project: &Project<'_>) -> Op
             image => image.to_owned(),
         },
         always,
+        is_pulled: ["always", "daily", "weekly"].contains(&policy) || policy.starts_with("every_"),
+        secret_files: secret_files(project),
         ..Build::default()
     };
     read_section(&section, &mut build, project);
@@ -166,6 +176,20 @@ pub(crate) fn read(service: &Item<'_>, image: &str, project: &Project<'_>) -> Op
     drop(section);
     build.mistakes = deferred.finish().err();
     Some(build)
+}
+
+fn secret_files(project: &Project<'_>) -> Vec<String> {
+    // Only a secret that a service uses reports its mistakes.
+    let silent = Log::default();
+    let secrets = project.definitions.of_kind(Kind::Secret);
+    let paths = secrets.filter_map(|secret| match &secret.content {
+        Some(Content::File(file)) => {
+            let file = file.with_log(&silent);
+            project.client_path(file.text()?, &file)
+        }
+        _ => None,
+    });
+    paths.collect()
 }
 
 /// Whether `pull_policy` asks for an image only if it is missing.
@@ -375,10 +399,15 @@ impl crate::Stack {
                 container.image.clone_from(new);
             }
         };
+        self.edit_parts(rename);
+    }
+
+    /// Changes the builds and images of the [parts](Self::parts).
+    pub fn edit_parts(&mut self, edit: impl Fn(&mut crate::Service)) {
         for service in &mut self.services {
-            rename(service);
+            edit(service);
             for (position, sidecar) in service.sidecars.iter_mut().enumerate() {
-                rename(sidecar);
+                edit(sidecar);
                 let image = &sidecar.spec.task.containers[0].image;
                 service.spec.task.containers[position + 1]
                     .image

@@ -195,13 +195,13 @@ impl<'a> Definitions<'a> {
 
     /// What the stack has to create: the definitions that services use.
     pub(crate) fn own(&self, kind: Kind) -> impl Iterator<Item = &Definition<'a>> {
-        let of_kind = self
-            .all
-            .iter()
-            .filter(move |((found, _), _)| *found == kind);
-        of_kind
-            .map(|(_, definition)| definition)
+        self.of_kind(kind)
             .filter(|definition| definition.is_used.get() && !definition.external)
+    }
+
+    pub(crate) fn of_kind(&self, kind: Kind) -> impl Iterator<Item = &Definition<'a>> {
+        let all = self.all.iter();
+        all.filter_map(move |((found, _), definition)| (*found == kind).then_some(definition))
     }
 }
 

@@ -1,8 +1,10 @@
 //! Where variables without a default have left nothing in a value. In the place of data, such a gap is an error:
-//! `${ROOT}/db:/data` would start an empty database in the host's `/db`.
+//! `${ROOT}/db:/data` would start an empty database in the host's `/db`. So is a gap in the address of a port.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
+
+use swarmlet_core::model::ContainerSpec;
 
 use crate::item::Item;
 use crate::message::Position;
@@ -11,6 +13,8 @@ use crate::message::Position;
 pub(crate) const UNSET: char = '\u{fdd0}';
 pub(crate) const EMPTY: char = '\u{fdd1}';
 pub(crate) const END: char = '\u{fdd2}';
+
+const OTHER_DATA: &str = "other data would be mounted";
 
 /// The marked form of each value that has a gap.
 #[derive(Debug, Default)]
@@ -37,7 +41,19 @@ pub(crate) fn check_mount(mount: &Item<'_>) -> Option<()> {
     check(
         mount,
         marked.split_once(':').map_or("", |(source, _)| source),
+        OTHER_DATA,
     )
+}
+
+/// Reports a gap in the address of a port, as in `${ADDRESS}:5432:5432`. `None` after an error.
+pub(crate) fn check_port(port: &Item<'_>) -> Option<()> {
+    const PUBLIC: &str = "the port would be open to all clients";
+    if port.is_map() {
+        let address = port.entry("host_ip");
+        return address.map_or(Some(()), |field| check(&field, &marked(&field), PUBLIC));
+    }
+    let marked = marked(port);
+    check(port, marked.rsplitn(3, ':').nth(2).unwrap_or(""), PUBLIC)
 }
 
 /// Reports gaps in the keys that say where a volume from the top of the file is. `None` after an error.
@@ -54,13 +70,86 @@ pub(crate) fn check_volume(volume: &Item<'_>) -> Option<()> {
     check_all(fields.chain(options.into_iter().flatten()))
 }
 
+/// Reports a variable that was set when the running service was deployed, and is not set now. A pipeline without its `.env`
+/// would replace a password by nothing.
+pub(crate) fn check_lost(service: &Item<'_>, new: &ContainerSpec, running: &ContainerSpec) {
+    let command = running.args.join(" ");
+    for (marked, item) in marked_values(service, new) {
+        let (Some((before, rest)), Some((_, after))) =
+            (marked.split_once(UNSET), marked.rsplit_once(END))
+        else {
+            continue;
+        };
+        let had_value = |old: &String| {
+            let gap = old
+                .strip_prefix(before)
+                .and_then(|rest| rest.strip_suffix(after));
+            gap.is_some_and(|gap| {
+                gap.len() > without_gaps(&marked).len() - before.len() - after.len()
+            })
+        };
+        if !before.is_empty() && running.env.iter().chain([&command]).any(had_value) {
+            let name = rest.split(END).next().unwrap_or_default();
+            item.log.forget_unset(item.value_at());
+            item.error(format!(
+                "variable {name} is not set, but the running service has a value for it: set it in the environment or \
+                 in .env; to empty it, write {name}= there"
+            ));
+        }
+    }
+}
+
+/// The command, and the variables as `NAME=VALUE`, each with the key that sets it.
+fn marked_values<'a>(service: &Item<'a>, container: &ContainerSpec) -> Vec<(String, Item<'a>)> {
+    let mut values = Vec::from_iter(
+        service
+            .entry("command")
+            .map(|command| (marked(&command), command)),
+    );
+    match service.entry("environment") {
+        Some(map) if map.is_map() => {
+            let entries = map.entries().into_iter();
+            values
+                .extend(entries.map(|entry| (format!("{}={}", entry.name, marked(&entry)), entry)));
+        }
+        Some(list) if list.is_list() => {
+            values.extend(list.items().into_iter().map(|item| (marked(&item), item)))
+        }
+        _ => {}
+    }
+    let of_files = service.log.gaps.variables.borrow();
+    values.extend(
+        container
+            .env
+            .iter()
+            .filter_map(|entry| match entry.split_once('=') {
+                Some((name, value)) => {
+                    let marked = of_files.get(&(name.to_owned(), value.to_owned()))?;
+                    Some((format!("{name}={marked}"), service.entry("env_file")?))
+                }
+                None => Some((
+                    format!("{entry}={UNSET}{entry}{END}"),
+                    service.entry("environment")?,
+                )),
+            }),
+    );
+    values
+}
+
+fn without_gaps(marked: &str) -> String {
+    let texts = marked
+        .split(END)
+        .map(|part| part.split([UNSET, EMPTY]).next().unwrap_or_default());
+    texts.collect()
+}
+
 fn check_all<'a>(fields: impl Iterator<Item = Item<'a>>) -> Option<()> {
-    let failed = fields.filter(|field| check(field, &marked(field)).is_none());
+    let failed = fields.filter(|field| check(field, &marked(field), OTHER_DATA).is_none());
     (failed.count() == 0).then_some(())
 }
 
 /// An empty variable may be an optional part of a name, as in `data${SUFFIX}`. It may not be a whole name.
-fn check(item: &Item<'_>, marked: &str) -> Option<()> {
+fn check(item: &Item<'_>, marked: &str, consequence: &str) -> Option<()> {
     let name_after = |mark, text: &str| {
         let (name, _) = text.split_once(mark)?.1.split_once(END)?;
         Some(name.to_owned())
@@ -78,7 +167,7 @@ fn check(item: &Item<'_>, marked: &str) -> Option<()> {
     };
     item.log.forget_unset(item.value_at());
     item.error(format!(
-        "variable {name} is {state}, so other data would be mounted: set it in the environment or in .env, or write \
+        "variable {name} is {state}, so {consequence}: set it in the environment or in .env, or write \
          ${{{name}:-DEFAULT}}"
     ));
     None

@@ -87,17 +87,35 @@ impl<'a> Item<'a> {
         self.log.warn_ignored(self.at, &self.path, advice);
     }
 
-    /// Reports a key that does not exist. Keys that start with `x-` are for the user, and get at most a warning.
+    /// Reports a key with `x-` that was meant for swarmlet, and has no effect: ignoring it could publish a site without its
+    /// guard. A key that holds the anchor of an alias, or stands at the top of the file, is the user's own.
+    pub(crate) fn refuse_extension(&self, problem: &str) {
+        let is_aliased = self.node.has_anchor && self.log.aliased.borrow().contains(&self.node.at);
+        if !is_aliased && self.path != self.name {
+            self.error(problem);
+        }
+    }
+
+    /// Reports a key that does not exist. Keys that start with `x-` are for the user, unless they resemble one of swarmlet.
     pub(crate) fn unknown(&self, known: &[&str]) {
         if self.log.is_full() {
             return;
         }
         if self.name.starts_with("x-") {
-            let meant = known.iter().filter(|key| is_misspelt(self.name, key));
-            if let Some(meant) = meant.min_by_key(|key| distance(self.name, key)) {
-                self.warn(format!("the key has no effect: did you mean {meant}?"));
-            } else if is_misspelt(self.name, backup::KEY) && self.path != self.name {
-                self.warn(backup::MISPLACED);
+            let closest = |keys: &[&str]| {
+                let alike = keys.iter().filter(|key| is_misspelt(self.name, key));
+                alike
+                    .min_by_key(|key| distance(self.name, key))
+                    .map(ToString::to_string)
+            };
+            if let Some(meant) = closest(known) {
+                self.refuse_extension(&format!("unknown key: did you mean {meant}?"));
+            } else if is_misspelt(self.name, backup::KEY) {
+                self.refuse_extension(backup::MISPLACED);
+            } else if let Some(meant) = closest(&["x-allow", "x-basic-auth", "x-tls"]) {
+                self.refuse_extension(&format!(
+                    "the key has no effect here: write {meant} in the long form of a port"
+                ));
             }
             return;
         }

@@ -42,7 +42,6 @@ mod extensions;
 mod files;
 mod gaps;
 mod gpus;
-mod guard_keys;
 mod health;
 mod homes;
 mod item;

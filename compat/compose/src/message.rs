@@ -97,8 +97,12 @@ pub(crate) struct Log {
     /// The values whose dollar signs are probably meant literally. Each has its own warning.
     literal: RefCell<BTreeSet<Position>>,
     pub(crate) gaps: Gaps,
+    /// The Compose files and files of variables that were read, in that order.
+    pub(crate) files: RefCell<Vec<Arc<str>>>,
     /// The first suspicious one of each file. It is reported only with other errors, because it is valid within a text.
     pub(crate) no_break_spaces: RefCell<BTreeSet<Position>>,
+    /// The values to which a YAML alias refers.
+    pub(crate) aliased: RefCell<BTreeSet<Position>>,
 }
 
 #[derive(Debug, Default)]

@@ -10,11 +10,12 @@ use swarmlet_core::model::{
 };
 
 use crate::definitions::Kind;
-use crate::guard_keys::looks_like_guard;
+use crate::gaps;
 use crate::item::Item;
 use crate::limits::MAX_ENTRIES;
 use crate::project::{Project, Service};
 use crate::service::Draft;
+use crate::spelling::{distance, is_misspelt};
 use crate::values::{proxy_protocol, route_option};
 
 /// The maximum number of ports in a range: each one is an entry of the specification.
@@ -46,7 +47,9 @@ pub(crate) fn read(field: &Item<'_>, draft: &mut Draft<'_>) {
     let mut ports: Vec<PortSpec> = Vec::new();
     let mut indexes: BTreeMap<_, Vec<usize>> = BTreeMap::new();
     for item in field.items() {
-        let found = if item.is_map() {
+        let found = if gaps::check_port(&item).is_none() {
+            None
+        } else if item.is_map() {
             long(&item, draft.project)
         } else {
             item.parsed(short)
@@ -267,9 +270,7 @@ fn long(item: &Item<'_>, project: &Project<'_>) -> Option<Vec<PortSpec>> {
             "name" | "app_protocol" => {}
             key => match key.strip_prefix("x-").and_then(RouteOption::named) {
                 Some(row) => option(row, &field, project, &mut template.options.route)?,
-                // `guard_keys::check` reports it.
-                None if looks_like_guard(key) => {}
-                None => field.unknown(&keys()),
+                None => unknown(&field),
             },
         }
     }
@@ -293,6 +294,37 @@ fn long(item: &Item<'_>, project: &Project<'_>) -> Option<Vec<PortSpec>> {
         ..template.clone()
     });
     ports.map_err(|error| item.error(error)).ok()
+}
+
+/// Any unknown key of a port is an error, because it may be meant to protect the port.
+fn unknown(field: &Item<'_>) {
+    /// Docker's former integrations with clouds, podman-compose and Kompose.
+    const OTHER_TOOLS: [&str; 4] = ["x-aws-", "x-azure-", "x-podman", "x-kompose"];
+    /// Parts of the names that other proxies have for these keys.
+    const SYNONYMS: [(&str, &[&str]); 5] = [
+        ("x-basic-auth", &["auth", "passw", "user"]),
+        ("x-allow", &["allow", "whitelist", "deny", "guard", "cidr"]),
+        ("x-tls", &["https", "ssl", "tls", "cert", "acme", "encrypt"]),
+        ("x-no-keepalive", &["keepalive", "keep-alive"]),
+        ("x-host", &["host", "domain"]),
+    ];
+    let (known, name) = (keys(), field.name.to_ascii_lowercase());
+    if !name.starts_with("x-") {
+        return field.unknown(&known);
+    }
+    if OTHER_TOOLS.iter().any(|prefix| name.starts_with(prefix)) {
+        return;
+    }
+    let alike = known.into_iter().filter(|key| is_misspelt(&name, key));
+    let is_synonym = |words: &[&str]| words.iter().any(|word| name.contains(word));
+    let synonym = SYNONYMS.iter().find(|(_, words)| is_synonym(words));
+    let meant = alike.min_by_key(|key| distance(&name, key));
+    match meant.or(synonym.map(|(key, _)| *key)) {
+        Some(key) => field.error(format!("unknown key: did you mean {key}?")),
+        None => field.refuse_extension(
+            "unknown key of a port: remove it, or see docs/reference/compose-keys.md; for a note, use the key name",
+        ),
+    }
 }
 
 /// Reads `x-host` or `x-path`.
@@ -378,6 +410,9 @@ fn tls(item: &Item<'_>, project: &Project<'_>, route: &mut Option<PortRoute>) ->
             }
             "task-port" | "x-task-port" => option(RouteOption::TASK_PORT, &field, project, route)?,
             "client-ca" | "client_ca" | "x-client-ca" => field.error(RouteOption::NO_CLIENT_CA),
+            _ if field.name.starts_with("x-") => {
+                field.error("unknown key: move it next to x-tls, or remove it")
+            }
             _ => field.unknown(&["names", "cert", "raw", "passthrough"]),
         }
     }

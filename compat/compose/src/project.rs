@@ -22,9 +22,7 @@ use crate::sources::{Files, ReadFile, Reader, Source, content};
 use crate::variables::{Variables, replaced};
 use crate::volume_names::{self, Deployed, Owner};
 use crate::yaml::{Node, parse};
-use crate::{
-    addresses, guard_keys, jobs, mounts, notes, order, ports, room, service, sidecars, stale,
-};
+use crate::{addresses, jobs, mounts, notes, order, ports, room, service, sidecars, stale};
 
 const KEYS: [&str; 9] = [
     "include", "name", "version", "services", "jobs", "networks", "volumes", "secrets", "configs",
@@ -37,6 +35,12 @@ pub struct Stack {
     pub name: String,
     /// The directory to which the paths in its files are relative.
     pub directory: PathBuf,
+    /// The Compose files and the files with their variables, as messages name them.
+    pub files: Vec<String>,
+    /// The Compose file and its override file, if nobody has named them.
+    pub found_override: Option<[String; 2]>,
+    /// The services of the files whose profiles are not active, by their names in the cluster.
+    pub inactive: BTreeSet<String>,
     /// The networks to create.
     pub networks: Vec<NetworkSpec>,
     /// The networks whose `forward` is from the file. That of the others depends on whether they exist.
@@ -308,6 +312,9 @@ fn load(reader: &Reader<'_>, deployed: Option<&Deployed>) -> Option<Stack> {
     let Reader { source, read, log } = *reader;
     let files = reader.files()?;
     let documents = parsed(&files, log)?;
+    let found_override = files
+        .has_found_override
+        .then(|| [0, 1].map(|at| files.texts[at].0.to_string()));
     let Files {
         directory,
         mut variables,
@@ -357,10 +364,19 @@ fn load(reader: &Reader<'_>, deployed: Option<&Deployed>) -> Option<Stack> {
     for (item, service) in services.iter().zip(&stack.services) {
         notes::image(item, &service.spec, deployed);
         stale::check(item, service, &project);
-        guard_keys::check(item, &service.spec, &deployed.services, &project.name);
+        let mut running = deployed
+            .services
+            .iter()
+            .flat_map(|old| old.container_names().zip(&old.task.containers));
+        if let Some((_, running)) = running.find(|(name, _)| *name == service.spec.name) {
+            crate::gaps::check_lost(item, &service.spec.task.containers[0], running);
+        }
     }
     crate::backup::check(&document, &services, &stack.services, &project);
-    Some(checked(stack, &names, &services, &project))
+    Some(Stack {
+        found_override,
+        ..checked(stack, &names, &services, &project)
+    })
 }
 
 /// Checks the top of the file, and tells the project which services it has.
@@ -431,6 +447,10 @@ fn translate(services: &[Item<'_>], project: &Project<'_>) -> (Stack, Vec<(Strin
     let mut configs: Vec<FileSpec> = stored(Kind::Config, FileKind::Config);
     let shipped = project.shipped.take();
     configs.extend(shipped.files.into_values());
+    let inactive = project
+        .services
+        .iter()
+        .filter(|(_, is_active)| !**is_active);
     let stack = Stack {
         networks: definitions.networks(),
         with_forward: definitions.with_forward(),
@@ -438,6 +458,17 @@ fn translate(services: &[Item<'_>], project: &Project<'_>) -> (Stack, Vec<(Strin
         configs,
         name: project.name.clone(),
         directory: project.directory().to_owned(),
+        files: project
+            .log
+            .files
+            .borrow()
+            .iter()
+            .map(ToString::to_string)
+            .collect(),
+        found_override: None,
+        inactive: inactive
+            .map(|(name, _)| project.service_name(name))
+            .collect(),
         services,
         warnings: Vec::new(),
         refusals: Vec::new(),

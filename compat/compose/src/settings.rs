@@ -7,7 +7,7 @@ use swarmlet_core::model::{Section, ServiceSpec, Setting};
 use crate::item::Item;
 use crate::ports;
 use crate::spelling::{distance, is_misspelt};
-use crate::{extensions, guard_keys, primary, values};
+use crate::{extensions, primary, values};
 
 /// Reads all of them into a specification that already has its container and its checks.
 pub(crate) fn read(service: &Item<'_>, spec: &mut ServiceSpec) {
@@ -49,23 +49,21 @@ pub(crate) fn other_key(field: &Item<'_>, prefix: &str, known: &[&str]) {
     all.extend(extensions::KEYS);
     let own = all.iter().filter_map(|key| key.strip_prefix(prefix));
     let own: Vec<&str> = own.filter(|key| !key.contains('.')).collect();
-    // `guard_keys::check` reports the keys of guards.
-    if own.contains(&field.name)
-        || guard_keys::meant(field.name).is_some()
-        || primary::check_key(field, prefix)
-    {
+    if own.contains(&field.name) || primary::check_key(field, prefix) {
         return;
     }
     if field.name.starts_with("x-") && all.contains(&field.name) {
-        return field.warn("the key has no effect here: move it directly under the service");
+        return field
+            .refuse_extension("the key has no effect here: move it directly under the service");
     }
     if field.name.starts_with("x-") && ports::keys().contains(&field.name) {
-        return field.warn("the key has no effect here: move it into the long form of a port");
+        return field
+            .refuse_extension("the key has no effect here: move it into the long form of a port");
     }
     if field.name.starts_with("x-")
         && let Some(key) = meant(field.name, &KEYS)
     {
-        return field.warn(format!("the key has no effect: did you mean {key}?"));
+        return field.refuse_extension(&format!("unknown key: did you mean {key}?"));
     }
     field.unknown(&[known, &own].concat());
 }

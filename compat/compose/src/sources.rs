@@ -39,6 +39,8 @@ pub struct Source {
     /// The Compose files. Later files change earlier ones. If empty, the files are those that `docker compose` finds:
     /// the list in `COMPOSE_FILE`, or `compose.yaml` and its override file, in the directory or in one above it.
     pub files: Vec<PathBuf>,
+    /// Whether an override file that nobody has named is left out.
+    pub skips_override: bool,
     /// The directory of `.env`, to which paths in the files are relative. `None` means that of the first file.
     pub base: Option<PathBuf>,
     /// The files with variables that replace `.env`. Later files win. If empty, `COMPOSE_ENV_FILES` may list them.
@@ -59,6 +61,8 @@ pub(crate) struct Files {
     /// The directory to which paths are relative.
     pub(crate) directory: PathBuf,
     pub(crate) variables: Variables,
+    /// Whether nobody has named the files, and the second one is an override file.
+    pub(crate) has_found_override: bool,
 }
 
 /// Reads files of the user's machine. Its methods return `None` after an error, which is in the log.
@@ -84,7 +88,14 @@ impl Reader<'_> {
         if starts_here {
             self.add_dotenv(&source.directory, &mut variables)?;
         }
-        let files = self.compose_files(&variables)?;
+        let named = self.named_files(&variables);
+        let is_searched = named.is_empty();
+        let files = if is_searched {
+            self.found_files()
+        } else {
+            self.required(named)
+        }?;
+        let has_found_override = is_searched && files.len() > 1;
         let base = source.base.clone().or_else(|| {
             let first = source.directory.join(&files.first()?.0);
             first.parent().map(Path::to_owned)
@@ -99,6 +110,7 @@ impl Reader<'_> {
             texts: texts.collect(),
             directory,
             variables,
+            has_found_override,
         })
     }
 
@@ -122,7 +134,12 @@ impl Reader<'_> {
     }
 
     pub(crate) fn text(&self, path: &Path) -> io::Result<String> {
-        Ok(decode(&content((self.read)(path))?))
+        let text = decode(&content((self.read)(path))?);
+        let (mut files, name) = (self.log.files.borrow_mut(), self.shown(path));
+        if !files.contains(&name) {
+            files.push(name);
+        }
+        Ok(text)
     }
 
     /// The name of a file in messages.
@@ -146,20 +163,22 @@ impl Reader<'_> {
         }
     }
 
-    /// The files that the caller or `COMPOSE_FILE` names, or else those that Compose finds.
-    fn compose_files(&self, variables: &Variables) -> Option<Vec<(PathBuf, String)>> {
-        let mut paths = self.source.files.clone();
-        if paths.is_empty() {
-            let separator = variables.get("COMPOSE_PATH_SEPARATOR");
-            let separator = separator.filter(|text| !text.is_empty()).unwrap_or(":");
-            paths = list(variables.get("COMPOSE_FILE"), separator);
+    /// The files that the caller or `COMPOSE_FILE` names.
+    fn named_files(&self, variables: &Variables) -> Vec<PathBuf> {
+        if !self.source.files.is_empty() {
+            return self.source.files.clone();
         }
-        if !paths.is_empty() {
-            return self.required(paths);
-        }
+        let separator = variables.get("COMPOSE_PATH_SEPARATOR");
+        let separator = separator.filter(|text| !text.is_empty()).unwrap_or(":");
+        list(variables.get("COMPOSE_FILE"), separator)
+    }
+
+    /// The files that Compose finds.
+    fn found_files(&self) -> Option<Vec<(PathBuf, String)>> {
         for directory in self.source.directory.ancestors() {
             if let Some(first) = self.first_of(directory, &DEFAULT_FILES)? {
                 let further = self.first_of(directory, &OVERRIDE_FILES)?;
+                let further = further.filter(|_| !self.source.skips_override);
                 return Some([first].into_iter().chain(further).collect());
             }
         }
@@ -176,7 +195,7 @@ impl Reader<'_> {
                 continue;
             };
             for other in names[index + 1..].iter().map(|other| directory.join(other)) {
-                if self.text(&other).is_ok() {
+                if content((self.read)(&other)).is_ok() {
                     let text =
                         format!("the file is not read, because {name} exists: remove one of them");
                     self.log

@@ -31,7 +31,9 @@ fn letters(text: &str) -> Vec<u8> {
 pub(crate) fn is_misspelt(name: &str, known: &str) -> bool {
     let name = name.to_ascii_lowercase().replace('_', "-");
     let may_differ_twice = known.len() > 8 || letters(&name) == letters(known);
-    known.starts_with("x-") && distance(&name, known) <= 1 + usize::from(may_differ_twice)
+    let is_inflected = name.strip_suffix("ing") == Some(known.trim_end_matches('e'));
+    known.starts_with("x-")
+        && (is_inflected || distance(&name, known) <= 1 + usize::from(may_differ_twice))
 }
 
 /// The number of letters to insert, remove or replace that turn one text into the other.

@@ -33,6 +33,9 @@ const BUILT: [&str; 14] = [
     "venv",
 ];
 
+/// An image without a shell cannot run `mkdir`, so its Dockerfile copies the empty directory for its data.
+const DATA: [&str; 6] = ["data", "database", "db", "state", "storage", "uploads"];
+
 /// Warns about each volume of a built service that keeps the files of the first build.
 pub(crate) fn check(item: &Item<'_>, service: &Service, project: &Project<'_>) {
     let Some(build) = &service.build else { return };
@@ -48,9 +51,9 @@ pub(crate) fn check(item: &Item<'_>, service: &Service, project: &Project<'_>) {
             continue;
         }
         let copied = copied.get_or_insert_with(|| destinations(build, project));
-        if !BUILT.iter().any(|name| Path::new(target).ends_with(name))
-            && !copied.iter().any(|path| path.starts_with(target))
-        {
+        let is_one_of = |names: &[&str]| names.iter().any(|name| Path::new(target).ends_with(name));
+        let is_data = is_one_of(&DATA) || target.starts_with("/var/lib/");
+        if !is_one_of(&BUILT) && (is_data || !copied.iter().any(|path| path.starts_with(target))) {
             continue;
         }
         let mut others = mounts.iter().map(|other| &other.written);
@@ -59,8 +62,8 @@ pub(crate) fn check(item: &Item<'_>, service: &Service, project: &Project<'_>) {
             .map(|it| format!(" and the mount of {}", it.source))
             .unwrap_or_default();
         mount.item.with_log(project.log).warn(format!(
-            "the volume keeps {target} as it was in the first build, and hides later builds: remove this mount{outer}. \
-             If containers fill the volume themselves, add nocopy"
+            "the volume keeps {target} as it was in the first build, and hides later builds: if it holds no data of its \
+             own, remove this mount{outer}. If it holds data, such as a database, keep it"
         ));
     }
 }

@@ -22,6 +22,8 @@ pub(crate) struct Node {
     /// What the value does to the value of an earlier file.
     pub(crate) change: Change,
     pub(crate) value: Value,
+    /// Whether it defines an anchor. An alias does not.
+    pub(crate) has_anchor: bool,
 }
 
 /// The tags of Compose.
@@ -58,7 +60,12 @@ pub(crate) struct Entry {
 impl Node {
     pub(crate) fn new(at: Position, value: Value) -> Self {
         let change = Change::Merge;
-        Self { at, change, value }
+        Self {
+            at,
+            change,
+            value,
+            has_anchor: false,
+        }
     }
 
     pub(crate) fn text(&self) -> Option<&str> {
@@ -245,10 +252,11 @@ impl<'a> Reader<'a> {
             }
             _ => return Err(Stopped(at, "expected a value".to_owned())),
         };
-        let node = Node {
+        let mut node = Node {
             at,
             change: tag,
             value,
+            has_anchor: false,
         };
         if anchor != 0 {
             if node.depth() > MAX_ANCHOR_DEPTH {
@@ -258,6 +266,7 @@ impl<'a> Reader<'a> {
             }
             self.spend(&node.at, node.weight())?;
             self.anchors.insert(anchor, node.clone());
+            node.has_anchor = true;
         }
         Ok(node)
     }
@@ -272,6 +281,7 @@ impl<'a> Reader<'a> {
             ));
         };
         self.spend(&at, node.weight())?;
+        self.log.aliased.borrow_mut().insert(node.at.clone());
         Ok(node.clone())
     }
 

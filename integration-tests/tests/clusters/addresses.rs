@@ -97,7 +97,7 @@ fn a_cluster_on_ipv6_needs_no_further_flag() -> Result<()> {
 }
 
 #[test]
-fn up_uses_the_chosen_network_and_warns_of_a_public_one() -> Result<()> {
+fn up_uses_the_chosen_network() -> Result<()> {
     let cluster = with_second_interface(3, "203.0.113.", "/24")?;
     let computer = Computer::new(cluster.hosts.client())?;
     let machines = ready_machines(&cluster, &computer)?;
@@ -107,10 +107,10 @@ fn up_uses_the_chosen_network_and_warns_of_a_public_one() -> Result<()> {
     has(&refused, "Nothing was changed.");
     let made = up(&["--advertise-addr=vpn0", "--default-addr-pool=172.28.0.0/14"])?;
     ensure!(made.code == Some(0), "{made:?}");
-    for said in [made.stderr, computer.swarmlet(&["doctor"])?.stdout] {
-        has(&said, "203.0.113.2 is a public address");
-        has(&said, "private address 10.99.0.1 on eth0");
-    }
+    has(
+        &computer.done(&["node", "inspect", "host2"])?,
+        "203.0.113.2",
+    );
     has(&computer.done(&["cluster", "inspect"])?, "172.28.0.0/14");
     has(
         &up(&["--default-addr-pool=172.24.0.0/14"])?.stderr,

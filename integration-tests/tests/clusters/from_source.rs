@@ -2,12 +2,12 @@
 
 use anyhow::{Result, ensure};
 use swarmlet_integration_tests::{
-    Host, Laptop, Output, Signal,
+    Host, Image, Laptop, Output, Signal,
     measured::{at_most, noted},
     wait_until,
 };
 
-use crate::cluster::{Cluster, LATER};
+use crate::cluster::{Cluster, LATER, script};
 
 const BASE_BYTES: u64 = 30_000_000;
 
@@ -294,4 +294,56 @@ fn an_application_goes_from_source_to_running_without_a_registry() {
     let failures = steps.iter().filter_map(|step| step(&story).err());
     let failures: Vec<String> = failures.map(|error| format!("{error:#}")).collect();
     assert!(failures.is_empty(), "{failures:#?}");
+}
+
+#[test]
+fn a_service_with_build_and_image_runs_its_own_code_without_its_secrets() -> Result<()> {
+    let cluster = Cluster::of(1)?;
+    let (host, registry) = (&cluster.hosts[0], cluster.hosts.registry(5000)?);
+    let name = registry.reference("shop:prod");
+    let file = format!(
+        "services: {{api: {{build: ., image: '{name}', secrets: [key], stop_signal: SIGKILL, deploy: {{update_config: {{monitor: 100ms}}}}}}}}
+secrets: {{key: {{file: ./keys/link}}}}"
+    );
+    script(
+        host,
+        &format!(
+            "s init --advertise-addr eth0; tar -C /bin -ch busybox | docker import - base
+             mkdir -p app/keys; cd app; echo planted >'keys/[a].txt'; ln -s '[a].txt' keys/link; echo '!keys/*' >.dockerignore
+             echo \"{file}\" >compose.yaml; cat >Dockerfile <<'END'\n{DOCKERFILE}END"
+        ),
+    )?;
+    let deploy = |version: &str, flags: &str| {
+        script(
+            host,
+            &format!("cd app; echo {version} >version; s stack deploy {flags}"),
+        )
+    };
+    let runs = || {
+        script(
+            host,
+            "s exec prod_api /busybox sh -c '/busybox cat /www/version; ! /busybox grep -r planted /www 2>&-'",
+        )
+    };
+    for (version, flags) in [("one", "prod"), ("two", "prod --build-on host1")] {
+        let said = deploy(version, flags)?;
+        assert!(
+            said.contains("keys/[a].txt is a secret of the stack"),
+            "{said}"
+        );
+        assert_eq!(runs()?.trim(), version);
+    }
+    deploy("three", "staging --build")?;
+    deploy("three", "prod --no-build")?;
+    assert_eq!(runs()?.trim(), "two");
+    let refused = format!("{:#}", deploy("three", "other --no-build").unwrap_err());
+    assert!(refused.contains("was built by stack staging"), "{refused}");
+
+    let digest = registry.push("shop:prod", &Image::whoami()?, 1)?;
+    let said = deploy("four", "prod")?;
+    assert!(
+        said.contains("is not built, because a registry has it"),
+        "{said}"
+    );
+    script(host, &format!("s service inspect prod_api | grep {digest}")).map(drop)
 }

@@ -3,6 +3,7 @@
 //! `docker build` could read the archive itself. But BuildKit applies no `.dockerignore` to an archive, so `COPY . .`
 //! would put the Dockerfile into the image.
 
+use std::collections::BTreeSet;
 use std::error::Error;
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
@@ -32,12 +33,56 @@ pub enum Dockerfile<'a> {
     Text(&'a str),
 }
 
-/// Writes a compressed tar archive of the files that `.dockerignore` does not exclude, and of the Dockerfile as [`DOCKERFILE`].
-/// As in Docker, root owns all files, and links are not followed. This blocks.
+/// The files among `secrets` that a build would get from its context, as paths in that context. Links are followed.
+///
+/// # Errors
+/// The Dockerfile or its patterns cannot be read.
+pub fn secrets_in(
+    directory: &Path,
+    dockerfile: Dockerfile<'_>,
+    secrets: &[String],
+) -> io::Result<BTreeSet<String>> {
+    // The build itself reports a context that it cannot read.
+    let inside = secrets.iter().filter_map(|secret| {
+        let (path, real) = (
+            fs::canonicalize(secret).ok()?,
+            fs::canonicalize(directory).ok()?,
+        );
+        Some(path.strip_prefix(real).ok()?.to_string_lossy().into_owned())
+    });
+    let mut inside = BTreeSet::from_iter(inside);
+    if !inside.is_empty() {
+        let (_, ignored) = read_rules(directory, dockerfile)?;
+        inside.retain(|name| !ignored.has(name));
+    }
+    Ok(inside)
+}
+
+/// Writes a compressed tar archive of the files that `.dockerignore` does not exclude and that are not `left_out`, and of
+/// the Dockerfile as [`DOCKERFILE`]. As in Docker, root owns all files, and links are not followed. This blocks.
 ///
 /// # Errors
 /// A file cannot be read, or the output fails.
-pub fn pack<W: Write>(directory: &Path, dockerfile: Dockerfile<'_>, to: W) -> io::Result<()> {
+pub fn pack<W: Write>(
+    directory: &Path,
+    dockerfile: Dockerfile<'_>,
+    left_out: &BTreeSet<String>,
+    to: W,
+) -> io::Result<()> {
+    let (text, mut ignored) = read_rules(directory, dockerfile)?;
+    left_out.iter().for_each(|name| ignored.add_path(name));
+    let mut archive = Builder::new(GzEncoder::new(to, Compression::fast()));
+    add_directory(&mut archive, directory, "", &ignored)?;
+    let hidden = format!("{IGNORE_FILE}\n{DOCKERFILE}\n");
+    for (path, data) in [(DOCKERFILE, &text[..]), (IGNORE_FILE, hidden.as_bytes())] {
+        let mut header = header(EntryType::Regular, 0o600, data.len() as u64);
+        archive.append_data(&mut header, path, data)?;
+    }
+    archive.into_inner()?.finish().map(drop)
+}
+
+/// The text of the Dockerfile, and the patterns that apply with it.
+fn read_rules(directory: &Path, dockerfile: Dockerfile<'_>) -> io::Result<(Vec<u8>, Ignored)> {
     let default = ["Dockerfile", "dockerfile"].map(|name| directory.join(name));
     let default = default
         .iter()
@@ -56,14 +101,7 @@ pub fn pack<W: Write>(directory: &Path, dockerfile: Dockerfile<'_>, to: W) -> io
         Some(patterns) => patterns,
         None => optional(&directory.join(IGNORE_FILE))?.unwrap_or_default(),
     };
-    let mut archive = Builder::new(GzEncoder::new(to, Compression::fast()));
-    add_directory(&mut archive, directory, "", &Ignored::parse(&patterns))?;
-    let hidden = format!("{IGNORE_FILE}\n{DOCKERFILE}\n");
-    for (path, data) in [(DOCKERFILE, &text[..]), (IGNORE_FILE, hidden.as_bytes())] {
-        let mut header = header(EntryType::Regular, 0o600, data.len() as u64);
-        archive.append_data(&mut header, path, data)?;
-    }
-    archive.into_inner()?.finish().map(drop)
+    Ok((text, Ignored::parse(&patterns)))
 }
 
 /// A context on the disk. It is removed in the background when this is dropped.
@@ -98,6 +136,12 @@ impl Unpacked {
     #[must_use]
     pub fn path(&self) -> &Path {
         &self.0
+    }
+
+    /// Removes the directory now, for a process that is about to end. This blocks.
+    pub fn remove(self) {
+        // The drop tries again.
+        let _remains = swarmlet_removal::remove_tree(&self.0);
     }
 }
 
@@ -213,7 +257,13 @@ mod tests {
         write(".dockerignore", ".env\nout\n!out/app\nDockerfile*");
         let packed = || {
             let mut bytes = Vec::new();
-            pack(top.path(), Dockerfile::Default, &mut bytes).unwrap();
+            pack(
+                top.path(),
+                Dockerfile::Default,
+                &BTreeSet::new(),
+                &mut bytes,
+            )
+            .unwrap();
             let mut archive = Archive::new(GzDecoder::new(&bytes[..]));
             let entries = archive.entries().unwrap();
             let paths = entries.map(|entry| entry.unwrap().path().unwrap().display().to_string());
@@ -232,7 +282,13 @@ mod tests {
         fs::set_permissions(top.path().join("run"), fs::Permissions::from_mode(0o775)).unwrap();
         std::os::unix::fs::symlink("/absent", top.path().join("link")).unwrap();
         let mut bytes = Vec::new();
-        pack(top.path(), Dockerfile::Text("FROM a"), &mut bytes).unwrap();
+        pack(
+            top.path(),
+            Dockerfile::Text("FROM a"),
+            &BTreeSet::new(),
+            &mut bytes,
+        )
+        .unwrap();
         let unpacked = Unpacked::new(&bytes[..], parent.path()).unwrap();
         let at = |name| unpacked.path().join(name);
         assert_eq!(fs::read_to_string(at(DOCKERFILE)).unwrap(), "FROM a");

@@ -185,6 +185,12 @@ impl Docker {
         Ok(docker)
     }
 
+    /// The directory for large temporary files.
+    #[must_use]
+    pub fn temporary_directory(&self) -> &std::path::Path {
+        &self.temporary
+    }
+
     /// Creates a file without a name, which vanishes also if this process is killed.
     ///
     /// # Errors

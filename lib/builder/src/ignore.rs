@@ -24,6 +24,14 @@ impl Ignored {
         Self(patterns.collect())
     }
 
+    /// Leaves out exactly this path, whatever the patterns say.
+    pub(crate) fn add_path(&mut self, path: &str) {
+        self.0.push(Pattern {
+            text: path.chars().flat_map(|letter| ['\\', letter]).collect(),
+            is_exception: false,
+        });
+    }
+
     /// Whether a path, relative to the context, is left out.
     pub(crate) fn has(&self, path: &str) -> bool {
         let path: Vec<char> = path.chars().collect();

@@ -38,13 +38,17 @@ pub(super) async fn answer(
     state: &State,
     request: v1::ResolveImageRequest,
 ) -> v1::ImageAnswer {
-    let v1::ResolveImageRequest { name, auth } = request;
+    let v1::ResolveImageRequest {
+        name,
+        auth,
+        skips_stored,
+    } = request;
     let auth = auth.map(|auth| RegistryAuth(auth.header));
     let mut answer = v1::ImageAnswer {
         name: name.clone(),
         ..v1::ImageAnswer::default()
     };
-    let found = match images::find(state, &name) {
+    let found = match images::find(state, &name).filter(|_| !skips_stored) {
         Some(stored) => Ok(Some(ResolvedImage {
             image: stored.reference(),
             platforms: stored.content.platforms(),

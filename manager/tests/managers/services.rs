@@ -257,6 +257,7 @@ async fn a_registry_is_asked_once_about_an_image_of_many_services() {
     };
     let resolve = async |auth: Option<&str>| {
         let request = v1::ResolveImageRequest {
+            skips_stored: false,
             name: "r.example.com/ng:1".to_owned(),
             auth: auth.map(|auth| v1::RegistryAuth {
                 header: auth.to_owned(),

@@ -15232,6 +15232,9 @@ pub struct ResolveImageRequest {
     pub name: ::prost::alloc::string::String,
     #[prost(message, optional, tag = "2")]
     pub auth: ::core::option::Option<RegistryAuth>,
+    /// Asks the registry even if the cluster stores an image with this name. Version 0.6 ignores it.
+    #[prost(bool, tag = "1230")]
+    pub skips_stored: bool,
 }
 /// A registry's answer about an image.
 #[derive(Clone, PartialEq, ::prost::Message)]

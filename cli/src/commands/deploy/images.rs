@@ -198,6 +198,7 @@ async fn one(name: String, flags: &ImageFlags, client: &Client) -> Result<(Strin
         let request = v1::ResolveImageRequest {
             name: name.clone(),
             auth: query.auth.clone(),
+            skips_stored: false,
         };
         let answer = call(client.control().resolve_image(request)).await?;
         query.answers.push(answer);

@@ -1,11 +1,11 @@
 //! Gets an image into the cluster: from this computer's engine, or from a build on a node.
 
-use std::io::{self, Write};
+use std::io::{self, Seek, Write};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, bail};
-use swarmlet_builder::context::{self, Dockerfile};
+use swarmlet_builder::context::{self, DOCKERFILE, Dockerfile, Unpacked};
 use swarmlet_builder::{Docker, DockerError, Job, export};
 use swarmlet_compose::Build;
 use swarmlet_core::model::{Digest, ImageContent, Platform};
@@ -125,15 +125,39 @@ pub(super) async fn build_here(
         environment: asked.environment,
         ..Job::default()
     };
-    if let Input::Dockerfile(text) = asked.input {
-        job.input
+    let (began, mut copy) = (Instant::now(), None);
+    match asked.input {
+        Input::Nothing => {}
+        Input::Dockerfile(text) => job
+            .input
             .insert(docker.temporary_file()?)
-            .write_all(text.as_bytes())?;
+            .write_all(text.as_bytes())?,
+        input @ Input::Context(..) => {
+            let (mut archive, write) = (docker.temporary_file()?, writer_of(input));
+            let parent = docker.temporary_directory().to_owned();
+            let copied = tokio::task::spawn_blocking(move || {
+                write(&mut archive)?;
+                archive.rewind()?;
+                Unpacked::new(archive, &parent)
+            });
+            let top = copy
+                .insert(copied.await?.context("cannot copy its build context")?)
+                .path()
+                .display();
+            // The arguments end with the Dockerfile, `--` and the context.
+            job.arguments.truncate(job.arguments.len() - 3);
+            job.arguments.extend([
+                format!("--file={top}/{DOCKERFILE}"),
+                "--".to_owned(),
+                top.to_string(),
+            ]);
+        }
     }
-    let began = Instant::now();
-    let name = docker
-        .build(&job, platform, |line| meter.line(line))
-        .await?;
+    let name = docker.build(&job, platform, |line| meter.line(line)).await;
+    if let Some(copy) = copy {
+        tokio::task::spawn_blocking(move || copy.remove()).await?;
+    }
+    let name = name?;
     let build_time = began.elapsed();
     let stored = send(docker, &name, &[Build::platform(platform)], meter, client).await;
     docker.forget(&name).await;
@@ -182,30 +206,45 @@ pub(super) async fn build_on(
     })
 }
 
-/// Fails only if the files do. If the manager takes no more, it says why.
-async fn upload(input: Input<'_>, to: &Outlet) -> io::Result<()> {
+/// A blocking function that writes the input.
+fn writer_of(input: Input<'_>) -> impl FnOnce(&mut dyn Write) -> io::Result<()> + Send + use<> {
     let owned = |dockerfile: Dockerfile<'_>| match dockerfile {
         Dockerfile::Default => (None, None),
         Dockerfile::Path(path) => (Some(path.to_owned()), None),
         Dockerfile::Text(text) => (None, Some(text.to_owned())),
     };
-    let (directory, (path, text)): (Option<PathBuf>, _) = match input {
-        Input::Nothing => return Ok(()),
+    let (directory, (path, text)): (Option<(PathBuf, _)>, _) = match input {
+        Input::Nothing => (None, (None, None)),
         Input::Dockerfile(text) => (None, owned(Dockerfile::Text(text))),
-        Input::Context(directory, dockerfile) => (Some(directory.to_owned()), owned(dockerfile)),
+        Input::Context(directory, dockerfile, secrets) => {
+            (Some((directory.to_owned(), secrets)), owned(dockerfile))
+        }
     };
-    let mut body = to.writer();
-    let written = tokio::task::spawn_blocking(move || {
+    move |to| {
         let given = text
             .as_deref()
             .map(Dockerfile::Text)
             .or(path.as_deref().map(Dockerfile::Path));
         match directory {
-            Some(directory) => {
-                context::pack(&directory, given.unwrap_or(Dockerfile::Default), &mut body)?
-            }
-            None => body.write_all(text.as_deref().unwrap_or_default().as_bytes())?,
+            Some((directory, secrets)) => context::pack(
+                &directory,
+                given.unwrap_or(Dockerfile::Default),
+                &secrets,
+                to,
+            ),
+            None => to.write_all(text.as_deref().unwrap_or_default().as_bytes()),
         }
+    }
+}
+
+/// Fails only if the files do. If the manager takes no more, it says why.
+async fn upload(input: Input<'_>, to: &Outlet) -> io::Result<()> {
+    if input == Input::Nothing {
+        return Ok(());
+    }
+    let (mut body, write) = (to.writer(), writer_of(input));
+    let written = tokio::task::spawn_blocking(move || {
+        write(&mut body)?;
         body.finish()
     });
     match written.await? {

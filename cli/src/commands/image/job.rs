@@ -1,10 +1,10 @@
 //! Turns the `build` section of a service into a call of `docker build`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use anyhow::{Context, Result, bail};
-use swarmlet_builder::context::{DOCKERFILE, Dockerfile};
+use swarmlet_builder::context::{DOCKERFILE, Dockerfile, secrets_in};
 use swarmlet_compose::{Build, BuildContext, BuildSecret};
 
 /// The machine that builds.
@@ -29,7 +29,8 @@ pub(super) struct Call<'a> {
 pub(super) enum Input<'a> {
     Nothing,
     Dockerfile(&'a str),
-    Context(&'a Path, Dockerfile<'a>),
+    /// A directory without these secrets. This computer builds from a copy.
+    Context(&'a Path, Dockerfile<'a>, BTreeSet<String>),
 }
 
 /// `images` has the image of each service of the stack.
@@ -64,6 +65,13 @@ pub(super) fn call<'a>(
             }
             BuildContext::Place(path) if path.starts_with('/') => {
                 refuse("a directory in additional_contexts")?;
+                let secrets =
+                    secrets_in(Path::new(path), Dockerfile::Text(""), &build.secret_files);
+                if let Some(secret) = secrets.unwrap_or_default().first() {
+                    bail!(
+                        "the context {name} contains the secret {secret}: add that path to {path}/.dockerignore"
+                    );
+                }
                 path.clone()
             }
             BuildContext::Place(url) => url.clone(),
@@ -79,11 +87,16 @@ pub(super) fn call<'a>(
         build.dockerfile.as_deref(),
     );
     let (mut file, mut context) = (path, build.context.as_str());
-    if place == Place::Node && !build.is_remote() {
-        let given = inline
-            .map(Dockerfile::Text)
-            .or(path.map(|path| Dockerfile::Path(Path::new(path))));
-        call.input = Input::Context(Path::new(context), given.unwrap_or(Dockerfile::Default));
+    let given = inline
+        .map(Dockerfile::Text)
+        .or(path.map(|path| Dockerfile::Path(Path::new(path))));
+    let (directory, given) = (Path::new(context), given.unwrap_or(Dockerfile::Default));
+    let mut secrets = BTreeSet::new();
+    if !build.is_remote() && !build.secret_files.is_empty() {
+        secrets = secrets_in(directory, given, &build.secret_files)?;
+    }
+    if !secrets.is_empty() || (place == Place::Node && !build.is_remote()) {
+        call.input = Input::Context(directory, given, secrets);
         (file, context) = (Some(DOCKERFILE), "-");
     } else if let Some(text) = inline {
         (call.input, file) = (Input::Dockerfile(text), Some("-"));

@@ -6,6 +6,7 @@
 mod engine;
 mod job;
 mod meter;
+pub(super) mod origin;
 pub(super) mod stack;
 
 use std::collections::BTreeSet;

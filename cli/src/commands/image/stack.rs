@@ -14,13 +14,12 @@ use anyhow::{Context, Result, anyhow, bail, ensure};
 use swarmlet_compose::{Build, BuildContext, Service, Stack};
 use swarmlet_core::model::{ImageReference, Node, NodeId, Platform, RuntimeKind, StackBuild};
 use swarmlet_core::scheduler::suits;
-use swarmlet_proto::v1;
 
 use super::engine::{self, Stored};
 use super::job::{self, Place};
 use super::meter::Meter;
 use crate::args::StackDeployArgs;
-use crate::client::{Client, ClientError, call};
+use crate::client::{Client, ClientError};
 use crate::progress::Failed;
 
 /// An image to build.
@@ -43,7 +42,7 @@ pub(crate) async fn build(
     args: &StackDeployArgs,
     client: &Client,
 ) -> Result<BTreeSet<String>> {
-    let is_asked = |build: &Build| build.always || args.builds.build;
+    let is_asked = |build: &Build| build.always;
     if !stack
         .parts()
         .any(|one| one.build.as_ref().is_some_and(is_asked))
@@ -67,44 +66,6 @@ pub(crate) async fn build(
     Ok(references.into_iter().collect())
 }
 
-/// Names the images that this command builds after their services, and those that an earlier one has built so.
-///
-/// # Errors
-/// The request has failed.
-pub(crate) async fn rename_builds(
-    stack: &mut Stack,
-    args: &StackDeployArgs,
-    client: &Client,
-) -> Result<()> {
-    let list = call(client.images().list_images(v1::ListImagesRequest {})).await?;
-    let stored = Vec::from_iter(list.images.into_iter().filter_map(|listed| listed.image));
-    stack.rename_builds(|build, name| {
-        build.always
-            || args.builds.build
-            || stored.iter().any(|image| is_same_name(&image.name, name))
-    });
-    Ok(())
-}
-
-/// Warns of each image that has `build`, but is not built. Returns whether there is one: its code may be older than this
-/// directory.
-pub(crate) fn warn_of_skipped(stack: &Stack, args: &StackDeployArgs) -> bool {
-    let builds = || stack.parts().filter_map(|part| part.build.as_ref());
-    let is_built = |image: &str| {
-        builds()
-            .any(|build| (build.always || args.builds.build) && is_same_name(&build.image, image))
-    };
-    let images = builds().map(|build| &build.image);
-    let skipped = BTreeSet::from_iter(images.filter(|image| !is_built(image)));
-    for image in &skipped {
-        eprintln!(
-            "warning: image {image} is not built, because its service has both image and build, so it may lack the \
-             changes in this directory, and the history records no commit: pass --build to build it"
-        );
-    }
-    !skipped.is_empty()
-}
-
 /// Finds a wrong path before the first build starts, and in a dry run.
 fn check_files(build: &Build) -> Result<()> {
     let Build { image, context, .. } = build;
@@ -124,7 +85,7 @@ fn check_files(build: &Build) -> Result<()> {
         .map_or(&usual[..], std::slice::from_ref);
     ensure!(
         build.dockerfile_inline.is_some() || paths.iter().any(|path| Path::new(path).exists()),
-        "cannot build {image}: {} does not exist: create it, or correct `build` in the Compose file",
+        "cannot build {image}: {} does not exist: create it, or correct `build` in the Compose file, or pass --no-build",
         paths[0]
     );
     Ok(())
@@ -156,7 +117,7 @@ fn position_of(service: &Service, wanted: &[Wanted<'_>]) -> Option<usize> {
     })
 }
 
-fn is_same_name(one: &str, other: &str) -> bool {
+pub(super) fn is_same_name(one: &str, other: &str) -> bool {
     let name = |text: &str| {
         text.parse::<ImageReference>()
             .ok()
@@ -336,7 +297,7 @@ async fn build_all(
         Some(node) => Builder::Node(client.node(node).await?.0.id),
         None => Builder::Here(engine::local().await.map_err(|error| {
             anyhow!(
-                "cannot build {}: {error}: start Docker, or build on a node with --build-on NODE",
+                "cannot build {}: {error}: start Docker, build on a node with --build-on NODE, or pass --no-build",
                 wanted[0].build.image
             )
         })?),
@@ -364,6 +325,13 @@ async fn build_all(
             };
             let mut call = job::call(&build, place, &images)
                 .with_context(|| format!("cannot build {image}"))?;
+            if let job::Input::Context(_, _, secrets) = &call.input {
+                for secret in secrets {
+                    eprintln!(
+                        "note: {secret} is a secret of the stack, so it is left out of the build context of {image}"
+                    );
+                }
+            }
             if !keeps_tags {
                 call.arguments
                     .retain(|argument| !argument.starts_with("--tag="));
@@ -397,6 +365,7 @@ fn merged(wanted: &[Wanted<'_>], platform: &str) -> Vec<(Build, Vec<usize>)> {
         image: String::new(),
         tags: Vec::new(),
         always: false,
+        is_pulled: false,
         ..build.clone()
     };
     let mut all: Vec<(Build, Vec<usize>)> = Vec::new();

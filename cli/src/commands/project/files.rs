@@ -85,6 +85,7 @@ impl Input {
             base: is_piped.then(|| directory.clone()),
             directory,
             files: flags.files.clone(),
+            skips_override: false,
             env_files: flags.env_file.clone(),
             name: flags.name.clone().or(flags.project_name.clone()),
             profiles: flags.profile.clone(),
@@ -152,6 +153,15 @@ impl Input {
         }
         large_paths::pin(&mut stack)?;
         Ok(stack)
+    }
+
+    /// The stack without an override file that nobody has named; `None` if the other file is incomplete without it.
+    pub(crate) fn without_override(&self, deployed: &Deployed) -> Option<Stack> {
+        let source = Source {
+            skips_override: true,
+            ..self.source.clone()
+        };
+        swarmlet_compose::stack_in(deployed, &source, &|path| self.read(path)).ok()
     }
 
     fn read(&self, path: &Path) -> io::Result<Found> {

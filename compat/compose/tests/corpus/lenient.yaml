@@ -9,8 +9,6 @@ services:
     volumes: ["/tmp:/x", "/run:/x/", "./missing:/conf.d:ro"]
     tmpfs: [/t, "/t:size=1m"]
     deploy: {placement: {constraints: [node.Labels.Zone == a]}}
-    x-update-monitor: 10s
-    x-update-timeout: 10s
     x-user: mine
 networks:
   unused: {driver: macvlan, ipam: {config: [{subnet: 10.0.0.0/8}]}}

@@ -1,4 +1,4 @@
-//! `x-backup` either marks a volume, or gets a warning.
+//! `x-backup` either marks a volume, or is reported.
 
 use std::io;
 
@@ -114,6 +114,25 @@ fn the_strongest_mark_of_a_volume_wins() {
 }
 
 #[test]
+fn a_misspelt_or_misplaced_mark_is_an_error() {
+    for (keys, expected) in [
+        (
+            mount("type: bind, source: ./data, x-backups: true"),
+            "did you mean x-backup?",
+        ),
+        (
+            mount("type: volume, volume: {x-backup: true}"),
+            "no effect here",
+        ),
+        ("x-backup: postgres".to_owned(), "no effect here"),
+        ("deploy: {x-backups: true}".to_owned(), "no effect here"),
+    ] {
+        let error = translated(&keys, "").map(drop).unwrap_err();
+        assert!(error.contains(expected), "{keys}: {error}");
+    }
+}
+
+#[test]
 fn a_mark_without_effect_gets_a_warning() {
     let data = "volumes: ['./data:/d']";
     for (keys, warning) in [
@@ -127,21 +146,8 @@ fn a_mark_without_effect_gets_a_warning() {
             "has no volume",
         ),
         (
-            mount("type: bind, source: ./data, x-backups: true"),
-            "did you mean x-backup?",
-        ),
-        (
-            mount("type: volume, volume: {x-backup: true}"),
-            "no effect here",
-        ),
-        (
             mount("type: volume, x-backup: true") + ", deploy: {mode: global}",
             "on a single node",
-        ),
-        (format!("{data}, x-backup: postgres"), "no effect here"),
-        (
-            format!("{data}, deploy: {{x-backups: true}}"),
-            "no effect here",
         ),
         (
             format!("{data}, labels: [swarmlet.backup.s_data=files]"),

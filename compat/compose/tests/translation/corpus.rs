@@ -84,6 +84,7 @@ fn translated(file: &Path) -> String {
         directory: "/project".into(),
         files: files.collect(),
         base: None,
+        skips_override: false,
         env_files: Vec::new(),
         name: Some("app".to_owned()),
         profiles: vec!["active".to_owned()],

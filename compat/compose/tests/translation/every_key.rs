@@ -18,8 +18,15 @@ const PLACES: [(&str, &str); 7] = [
     (".entry(", ")"),
 ];
 
-/// Keys that the translation knows only to refuse them.
-const REFUSED: [&str; 4] = ["format", "link_local_ips", "mac_address", "x-client-ca"];
+/// Keys that the translation knows only to refuse them, or to pass over them.
+const UNREAD: [&str; 6] = [
+    "format",
+    "link_local_ips",
+    "mac_address",
+    "x-client-ca",
+    "x-kompose",
+    "x-podman",
+];
 
 /// This compares names, so it misses a new key whose name the file has in another mapping.
 #[test]
@@ -52,5 +59,5 @@ fn the_file_for_releases_has_every_key() {
     let words = text.split([' ', '\n', '{']);
     let present: BTreeSet<_> = words.filter_map(|word| word.strip_suffix(':')).collect();
     let known: BTreeSet<_> = known.iter().flat_map(|key| key.split('.')).collect();
-    assert_eq!(Vec::from_iter(&known - &present), REFUSED);
+    assert_eq!(Vec::from_iter(&known - &present), UNREAD);
 }

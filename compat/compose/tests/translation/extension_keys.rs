@@ -18,7 +18,9 @@ const INTRODUCTION: &str = "\
 
 <!-- `make generate` writes this page from compat/compose/tests/translation/extension_keys.rs. -->
 
-swarmlet reads these keys, and Docker ignores them. Other keys that start with `x-` have no effect.
+swarmlet reads these keys, and Docker ignores them. A key that starts with `x-` is an error if it resembles one
+of them, or if it is in a port and belongs to no known tool. Others have no effect, and neither have those that hold the anchor
+of a YAML alias.
 The [Compose reference](compose.md) covers the standard keys.
 ";
 
@@ -57,8 +59,8 @@ const BY_HAND: &[[&str; 4]] = &[
     [SECRET, "x-key", "KEY", "Select one key of the JSON value of `x-aws`"],
 ];
 
-/// The translator knows this key only to refuse it.
-const REFUSED: &str = "x-client-ca";
+/// The translator knows these keys only to refuse them, or to pass over them.
+const UNREAD: [&str; 3] = ["x-client-ca", "x-kompose", "x-podman"];
 
 #[test]
 fn the_page_is_current() {
@@ -84,7 +86,7 @@ fn the_page_has_the_keys_that_the_translator_names() {
         named.extend(texts.filter(|text| text.chars().all(is_in_key) && !text.ends_with('-')));
     }
     let mut listed = BTreeSet::from_iter(rows().into_iter().map(|[_, key, ..]| key));
-    listed.insert(REFUSED.to_owned());
+    listed.extend(UNREAD.map(str::to_owned));
     let missing = Vec::from_iter(named.difference(&listed));
     assert!(missing.is_empty(), "add {missing:?} to BY_HAND");
     for [_, key, ..] in BY_HAND {

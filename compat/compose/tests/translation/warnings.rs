@@ -18,6 +18,7 @@ fn translated(deployed: &Deployed, keys: &str) -> Result<Stack, String> {
     let stack = stack_in(deployed, &source, &|path| match path.to_str().unwrap() {
         "/s/compose.yaml" => Ok(text.clone().into_bytes().into()),
         "/s/.env" => Ok(b"EMPTY=\nROOT=/usr".to_vec().into()),
+        "/s/app.env" => Ok(b"KEY=${UNSET}".to_vec().into()),
         "/s/Dockerfile" => Ok(DOCKERFILE.as_bytes().to_vec().into()),
         "/s/src" => Ok(Found::from(vec!["a.conf".to_owned()])),
         "/s/src/a.conf" | "/s/a.db" => Ok(vec![1].into()),
@@ -152,7 +153,7 @@ fn errors_have_advice_that_fits_the_key() {
         (fixed("extra_hosts: ['x:10.5.0.2']"), "aliases of a"),
         (
             fixed("environment: [A=10.5.0.2]"),
-            "accepts only IP addresses",
+            "in a list of trusted proxies",
         ),
         (
             "volumes: ['v-{{.Task.Slot}}:/v']".to_owned(),
@@ -185,77 +186,103 @@ fn two_writers_are_reported_at_their_key() {
 }
 
 #[test]
-fn a_key_that_is_meant_as_a_guard_is_an_error_only_if_the_guard_would_end() {
-    let file = |port: &str, service: &str| {
-        format!(
-            "image: i, ports: [{{published: 80, target: 80, x-host: a.test, {port}}}], {service}"
-        )
-    };
-    let running = |port: &str, name: &str| {
-        let mut stack = translated(&Deployed::default(), &file(port, "")).unwrap();
-        stack.services.retain(|one| one.spec.name == "s_a");
-        name.clone_into(&mut stack.services[0].spec.name);
-        Deployed {
-            services: vec![stack.services.remove(0).spec],
-            ..Deployed::default()
-        }
-    };
-    for (port, service, warnings) in [
-        ("x-alow: 10.0.0.1", "", 1),
-        ("x-Allow: 10.0.0.1", "", 1),
-        ("x-ip-whitelist: 10.0.0.1", "", 1),
-        ("x-networks: ['::1']", "", 0),
-        ("", "x-allow: 10.0.0.1", 1),
-        ("", "x-allwo: 10.0.0.1", 1),
-        ("", "deploy: {x-allow: 10.0.0.1}", 1),
-        ("", "healthcheck: {test: a, x-allow: 10.0.0.1}", 1),
+fn a_key_that_is_meant_for_swarmlet_and_has_no_effect_is_an_error() {
+    const IN_PORT: &str = "long form of a port";
+    for (port, service, expected) in [
+        ("x-alow: 10.0.0.1", "", "did you mean x-allow?"),
+        ("x-Allow: &office 10.0.0.1", "", "did you mean x-allow?"),
+        ("allow: 10.0.0.1", "", "did you mean x-allow?"),
+        ("x-ip-whitelist: 10.0.0.1", "", "did you mean x-allow?"),
+        ("x-basic_auth: staff", "", "did you mean x-basic-auth?"),
+        ("x-tsl: a.test", "", "did you mean x-tls?"),
+        ("x-https: a.test", "", "did you mean x-tls?"),
+        ("x-keepalive: false", "", "did you mean x-no-keepalive?"),
+        ("x-hosts: a.test", "", "did you mean x-host?"),
+        ("x-networks: ['::1']", "", "unknown key of a port"),
+        (
+            "x-tls: {names: a.test, x-allow: '::1'}",
+            "",
+            "move it next to x-tls",
+        ),
+        ("", "x-allow: 10.0.0.1", IN_PORT),
+        ("", "x-allwo: 10.0.0.1", IN_PORT),
+        ("", "x-allow: &unused 10.0.0.1", IN_PORT),
+        ("", "x-autoscaling: 1..3", "did you mean x-autoscale?"),
+        ("", "deploy: {x-tsl: a.test}", IN_PORT),
+        ("", "healthcheck: {test: a, x-allow: 10.0.0.1}", IN_PORT),
+        (
+            "",
+            "x-bakup: true",
+            "write x-backup in the long form of a mount",
+        ),
+        (
+            "",
+            "volumes: [{type: volume, source: v, target: /v, x-bakup: true}]",
+            "did you mean x-backup?",
+        ),
+        (
+            "",
+            "x-instance-metdata: true",
+            "did you mean x-instance-metadata?",
+        ),
+        (
+            "x-aws-protocol: http, x-mine: &mine 80, name: *mine",
+            "",
+            "",
+        ),
+        (
+            "",
+            "x-auth-provider: sso, x-dns: a, x-ports: [a], x-tls: &tls a.test, x-backups: &b {a: b}, hostname: *tls, labels: *b",
+            "",
+        ),
     ] {
-        let keys = file(port, service);
-        for name in ["s_a", "s_renamed"] {
-            let error = translated(&running("x-allow: '::1'", name), &keys).unwrap_err();
-            assert!(error.contains("would lose its guard x-allow"), "{error}");
-        }
-        let unguarded = translated(&running("", "s_a"), &keys).unwrap();
-        assert_eq!(unguarded.warnings.len(), warnings, "{keys}");
-    }
-    let guarded = running("x-allow: '::1'", "s_a");
-    for (port, service) in [
-        ("", ""),
-        ("x-note: public", "x-auth-provider: sso"),
-        ("x-basic_auth: staff", ""),
-        ("x-allow: '::1', x-allowed-by: ann", "x-allow: '::1'"),
-    ] {
-        translated(&guarded, &file(port, service)).unwrap();
-    }
-    for key in ["allow", "X-Allow"] {
-        let error = translated(&guarded, &file(&format!("{key}: '::1'"), "")).unwrap_err();
-        assert!(error.contains("did you mean x-allow?"), "{error}");
+        let keys = format!("image: i, ports: [{{published: 80, target: 80, {port}}}], {service}");
+        let error = translated(&Deployed::default(), &keys)
+            .err()
+            .unwrap_or_default();
+        assert!(
+            error.contains(expected) && error.is_empty() == expected.is_empty(),
+            "{keys}: {error}"
+        );
     }
 }
 
 #[test]
-fn a_misspelt_name_is_an_error_if_the_route_has_its_guard_from_that_name() {
-    let file = |keys: &str| format!("image: i, ports: [{{published: 80, target: 80, {keys}}}]");
-    let spec = |keys: &str, name: &str| {
-        let stack = translated(&Deployed::default(), &file(keys)).unwrap();
-        let mut services = stack.services.into_iter();
-        let mut spec = services.find(|one| one.spec.name == "s_a").unwrap().spec;
-        name.clone_into(&mut spec.name);
-        spec
+fn an_unset_variable_opens_no_port_and_empties_no_value_of_a_running_service() {
+    let running = "image: i, environment: {KEY: s3cret, URL: 'db://ann:s3cret@db', OPTION: ''}, command: run --key s3cret";
+    let services = translated(&Deployed::default(), running).unwrap().services;
+    let deployed = Deployed {
+        services: services.into_iter().map(|service| service.spec).collect(),
+        ..Deployed::default()
     };
-    for (guard, is_refused) in [(", x-allow: '::1'", true), ("", false)] {
-        let deployed = Deployed {
-            services: vec![
-                spec(&format!("x-host: a.test{guard}"), "other"),
-                spec("x-host: a.test, x-path: /api", "s_a"),
-            ],
-            ..Deployed::default()
-        };
-        let result = translated(&deployed, &file("x-hosts: a.test, x-path: /api"));
-        assert_eq!(
-            result.is_err_and(|error| error.contains("rename the key to x-host")),
-            is_refused
+    const LOST: &str = "variable UNSET is not set, but the running service has a value";
+    const OPEN: &str = "variable UNSET is not set, so the port would be open";
+    for (keys, expected) in [
+        ("environment: {KEY: '${UNSET}'}", LOST),
+        ("environment: ['URL=db://ann:${UNSET}@db']", LOST),
+        ("command: 'run --key ${UNSET}'", LOST),
+        ("env_file: app.env", LOST),
+        (
+            "environment: [KEY]",
+            "variable KEY is not set, but the running service",
+        ),
+        ("environment: [OPTION, NEW]", ""),
+        ("ports: ['${UNSET}:5432:5432']", OPEN),
+        ("ports: [{target: 1, host_ip: '${UNSET}'}]", OPEN),
+        (
+            "environment: {KEY: '${UNSET:-}', OPTION: '${UNSET}', NEW: '${UNSET}'}",
+            "",
+        ),
+        ("ports: ['${UNSET}:5432', '${UNSET:-}:80:80']", ""),
+    ] {
+        let error = translated(&deployed, &format!("image: i, {keys}"))
+            .err()
+            .unwrap_or_default();
+        assert!(
+            error.contains(expected) && error.is_empty() == expected.is_empty(),
+            "{keys}: {error}"
         );
+        assert!(!error.contains("s3cret"), "{error}");
     }
 }
 

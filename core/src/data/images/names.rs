@@ -140,8 +140,8 @@ pub fn foreign_builds(state: &State, before: &ServiceSpec, spec: &ServiceSpec) -
         (!is_of(&spec.labels, other) && before.task.containers.iter().any(is_earlier)).then(|| {
             format!(
                 "image {} has changed: this deployment updates service {} to version {}, which stack {} has built. \
-                 To run the code of this directory instead, deploy with --build, and use a different image name in \
-                 each stack",
+                 To run other code, add a build section to the service, or use a different image name in each \
+                 stack",
                 image.name,
                 spec.name,
                 image.content.id().short(),

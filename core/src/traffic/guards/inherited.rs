@@ -80,26 +80,6 @@ pub fn gap<'a>(
     ))
 }
 
-/// The guard that a running route of this service has under its name, and would lose if it answered for
-/// all names instead.
-#[must_use]
-pub fn lost_with_name(running: &[ServiceSpec], spec: &ServiceSpec) -> Option<RouteOption> {
-    let before = Vec::from_iter(running);
-    let own = running.iter().find(|other| other.name == spec.name)?;
-    let nameless = || {
-        spec.ports
-            .iter()
-            .filter(|port| port.options.names().is_empty())
-    };
-    RouteOption::GUARDS.into_iter().find(|&guard| {
-        own.ports.iter().any(|old| {
-            let mut names = old.options.names().iter();
-            names.any(|name| is_guarded(&ports(&before), old, name, guard))
-                && nameless().any(|new| new.has_number_of(old) && !new.options.has(guard))
-        })
-    })
-}
-
 fn losses<'a>(
     services: &[&'a Service],
     changed: &[&'a ServiceSpec],

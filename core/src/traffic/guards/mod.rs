@@ -19,7 +19,7 @@
 //! | an older balancer still listens | it finds no endpoints (`lb/src/table/route.rs`) |
 //! | the passwords are missing or unreadable | every client gets 401 |
 //! | a node is cut off from the managers | it keeps its last table, with or without the guard; the command fails (`../guard_delivery.rs`) |
-//! | a misspelt key would end a guard | the file is refused (`compat/compose/src/guard_keys.rs`) |
+//! | the key of a guard is misspelt | the file is refused (`compat/compose/src/ports.rs`) |
 //! | a removal would open a route that relies on the guard | it is refused, unless the user allows that (`inherited.rs`) |
 //! | a stack is removed service by service | a guarded route stays, without tasks, while others rely on it (`tasks/removal.rs`) |
 //! | a rollback returns to a version without the guard | the guard stays (`rules/protection.rs`) |
@@ -41,7 +41,7 @@ use crate::private_ports::exposed;
 use crate::rules;
 use crate::state::State;
 pub(crate) use inherited::relies_on;
-pub use inherited::{check_removal, gap, lost_with_name, opened};
+pub use inherited::{check_removal, gap, opened};
 pub use passwords::{check_passwords, passwords};
 pub(crate) use returning::returning;
 
@@ -171,30 +171,6 @@ pub(crate) fn lost(state: &State, spec: &ServiceSpec) -> Option<String> {
     };
     let own = before.and_then(|before| rules::guards::lost(before, spec));
     own.or_else(|| spec.ports.iter().filter(is_new).find_map(taken))
-}
-
-/// The ports of `running` services whose clients `spec` would serve without a guard of this kind.
-#[must_use]
-pub fn ending<'a>(
-    running: &'a [ServiceSpec],
-    spec: &ServiceSpec,
-    guard: RouteOption,
-) -> Vec<&'a PortSpec> {
-    let before = running.iter().find(|old| old.name == spec.name);
-    let is_new = |port: &&PortSpec| before.is_none_or(|old| !port.is_among(&old.ports));
-    let is_taken = |old: &PortSpec| {
-        spec.ports.iter().filter(is_new).any(|new| {
-            !new.options.has(guard)
-                && old.options.prefix() == new.options.prefix()
-                && old.covers(new)
-        })
-    };
-    let is_lost = before.is_some_and(|old| rules::guards::lost_kind(old, spec, guard).is_some());
-    let ports = running.iter().flat_map(|owner| {
-        let is_own = owner.name == spec.name;
-        guarded(owner).filter(move |old| if is_own { is_lost } else { is_taken(old) })
-    });
-    ports.filter(|old| old.options.has(guard)).collect()
 }
 
 /// The warnings about the routes of a stack's services, which [`warnings`] does not compare with each other.

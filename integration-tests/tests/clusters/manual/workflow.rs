@@ -98,8 +98,8 @@ fn the_workflow_deploys_production_and_previews() -> Result<()> {
     }
     workflow.run("curl -fsS -H 'Host: pr-42.preview.example.com' http://10.99.0.3/")?;
     // A deployment without a build shows which code has production's tag.
-    let printed = workflow.run("SITE=shop.example.com swarmlet stack deploy -p shop")?;
-    ensure!(printed.contains("warning: image shop:prod is not built"));
+    let printed = workflow.run("SITE=shop.example.com swarmlet stack deploy -p shop --no-build")?;
+    ensure!(printed.contains("image shop:prod is not built"));
     ensure!(workflow.image("shop_web")? == production);
 
     ensure!(

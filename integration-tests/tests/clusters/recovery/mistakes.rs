@@ -199,7 +199,7 @@ fn the_mark_is_in_the_wrong_place(shop: &Shop) -> Result<()> {
     let under_service = "sed 's/^  db:/&\\n    x-backup: postgres/' compose.yaml >wrong.yaml";
     says(
         shop,
-        &format!("{under_service}; {DEPLOY} -c wrong.yaml"),
+        &format!("{under_service}; ! {DEPLOY} -c wrong.yaml"),
         "has no effect",
     )?;
     shop.ok(

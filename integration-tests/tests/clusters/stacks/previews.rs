@@ -133,7 +133,10 @@ fn twenty_previews_leave_nothing_behind() -> Result<()> {
     // The third host is off when two previews end, and when one of them is opened again.
     team.run("deploy pr-17 --expires 1h; deploy pr-18 --expires 1h")?;
     let again = "cd pr-17; VERSION=pr-17 s stack deploy --dry-run";
-    ensure!(team.run(again)?.contains("Nothing would change."));
+    ensure!(
+        team.run(&format!("! {again}"))?
+            .contains("Nothing else would change.")
+    );
     let lifted = team.run(&format!("{again} --expires never || echo exit $?"))?;
     ensure!(lifted.contains("expires: 1h -> never") && !lifted.contains("service pr-17"));
     hosts.cut_power(&[&hosts[2]])?;
