@@ -37,6 +37,7 @@ use crate::executor::Executor;
 use crate::files::{Files, Vault};
 use crate::membership::Membership;
 use crate::network::HostNetwork;
+use crate::packet_filter::PacketFilter;
 use crate::ports::{Ports, SavedPorts};
 use crate::publisher::Publisher;
 use crate::random::random;
@@ -172,6 +173,7 @@ pub struct Agent {
     store: Store,
     /// The managers from the configuration, or those that were suggested since.
     suggested: watch::Sender<Vec<SocketAddr>>,
+    filter: PacketFilter,
     connected: watch::Receiver<Connection>,
     problems: watch::Receiver<Vec<NodeProblem>>,
     table: watch::Receiver<Option<Arc<Table>>>,
@@ -235,6 +237,7 @@ impl Agent {
     ///
     /// # Errors
     /// [`AgentError`] if the configuration or the directory cannot be used.
+    #[expect(clippy::too_many_lines, reason = "it only connects the parts")]
     pub async fn start(
         config: AgentConfig,
         identities: IdentityStore,
@@ -272,6 +275,14 @@ impl Agent {
         );
         let table = kept.table.and_then(|table| vault.open_table(table));
         let (tables, table) = watch::channel(table.map(Arc::new));
+        let (dir, own) = (&config.data_dir, config.advertise);
+        let filter =
+            PacketFilter::new(dir, own, runtime.kind(), kept.sources, identities.clone()).await;
+        filter.set_table(table.borrow().as_deref());
+        let (worker, watcher) = (
+            worker.with_filter(filter.clone()),
+            watcher.with_identity(identities.clone()),
+        );
         let (to_session, reports) = watch::channel(SinkReport::default());
         let stored = (vault, table.borrow().clone());
         let router = config.router(&store, stored, sink.clone(), &handle);
@@ -326,13 +337,21 @@ impl Agent {
         parts.spawn(session.run(stop.clone()));
         parts.spawn(watcher.run(stop.clone()));
         parts.spawn(cleaner.run(stop.clone()));
-        parts.extend(probe.map(|listener| diagnosis::answer(listener, stop.clone())));
+        parts.spawn(
+            filter
+                .clone()
+                .run(table.clone(), store.clone(), stop.clone()),
+        );
+        let greeter = filter.clone();
+        let greet = move |stream, source| greeter.greet(stream, source);
+        parts.extend(probe.map(|listener| diagnosis::answer(listener, greet, stop.clone())));
         Ok(Self {
             worker: handle,
             runtime,
             scope,
             store,
             suggested,
+            filter,
             connected,
             problems: views.problems,
             table,
@@ -457,6 +476,7 @@ impl Agent {
         let left = timeout_at(end, self.worker.leave()).await;
         self.stop().await;
         left.map_err(|_| AgentError::TasksLeft)?;
+        self.filter.remove();
         if let Err(error) = self
             .runtime
             .tidy_networks(&self.scope, &BTreeSet::new())

@@ -196,6 +196,11 @@ impl Ports {
         self.changed = true;
     }
 
+    /// The ports of each task.
+    pub(crate) fn held(&self) -> &BTreeMap<TaskId, Vec<TaskPort>> {
+        &self.saved.held
+    }
+
     /// Whether a task has ports.
     pub(crate) fn holds(&self, task: &TaskId) -> bool {
         self.saved.held.contains_key(task)

@@ -1,6 +1,6 @@
 //! Stores the agent's data on disk, so that a restarted node continues without a manager.
 //!
-//! There are five small files. Each is replaced atomically and starts with a digest of its content, because a changed
+//! There are six small files. Each is replaced atomically and starts with a digest of its content, because a changed
 //! bit could turn into another image or another port. A damaged file is moved aside and the node starts without it. A
 //! manager then sends the data again. Until then, running containers are adopted and left unchanged.
 
@@ -13,7 +13,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use prost::Message;
 use swarmlet_core::endpoints::Table;
-use swarmlet_core::model::{PortMode, Protocol, Task, TaskId, TaskPort, Timestamp};
+use swarmlet_core::model::{NodeId, PortMode, Protocol, Task, TaskId, TaskPort, Timestamp};
+use swarmlet_core::task_ports::Sources;
 use swarmlet_proto::convert::{LenientReader, format_1, pack_tasks};
 use swarmlet_proto::durable::{self, Unreadable};
 use swarmlet_proto::format::NewerFormat;
@@ -76,6 +77,7 @@ pub(crate) struct Kept {
     /// The greatest incarnation of the cluster that a manager has named.
     pub(crate) incarnation: u64,
     pub(crate) ports: SavedPorts,
+    pub(crate) sources: Sources,
 }
 
 const ASSIGNMENTS: &str = "assignments";
@@ -83,15 +85,12 @@ const TABLE: &str = "table";
 const MANAGERS: &str = "managers";
 const INCARNATION: &str = "incarnation";
 const PORTS: &str = "ports";
+const SOURCES: &str = "sources";
 
 /// Returns the published ports of the last table in an agent's directory, each with the name of its service.
 #[must_use]
 pub fn published_ports(dir: &Path) -> Vec<(u16, Protocol, String)> {
-    let store = Store {
-        dir: dir.into(),
-        ports: Arc::default(),
-    };
-    let table = store.read(TABLE, decode_table).unwrap_or_default();
+    let table = Store::at(dir).read(TABLE, decode_table).unwrap_or_default();
     let listeners = table.listeners.into_iter();
     listeners
         .map(|listener| {
@@ -108,17 +107,22 @@ impl Store {
     /// [`StoreError`] if it cannot be created, or a file has a newer format. Starting without that file would replace it.
     pub(crate) fn open(dir: &Path) -> Result<Self, StoreError> {
         durable::private_directory(dir).map_err(|source| StoreError::new(dir, source))?;
-        for name in [ASSIGNMENTS, TABLE, MANAGERS, INCARNATION, PORTS] {
+        for name in [ASSIGNMENTS, TABLE, MANAGERS, INCARNATION, PORTS, SOURCES] {
             let path = dir.join(name);
             let bytes = fs::read(&path).unwrap_or_default();
             if let Err(Unreadable::Newer(source)) = durable::verify(&bytes) {
                 return Err(StoreError::Newer { path, source });
             }
         }
-        Ok(Self {
+        Ok(Self::at(dir))
+    }
+
+    /// The store of another process, to read from.
+    pub(crate) fn at(dir: &Path) -> Self {
+        Self {
             dir: dir.into(),
             ports: Arc::default(),
-        })
+        }
     }
 
     pub(crate) fn load(&self) -> Kept {
@@ -130,6 +134,7 @@ impl Store {
                 .read(INCARNATION, decode_incarnation)
                 .unwrap_or_default(),
             ports: self.read(PORTS, decode_ports).unwrap_or_default(),
+            sources: self.read(SOURCES, decode_sources).unwrap_or_default(),
         }
     }
 
@@ -183,6 +188,23 @@ impl Store {
     pub(crate) async fn save_incarnation(&self, incarnation: u64) -> Result<(), StoreError> {
         self.write(INCARNATION, move || incarnation.to_string().into_bytes())
             .await
+    }
+
+    /// Stores the addresses of other nodes without their times, which change often.
+    pub(crate) async fn save_sources(&self, sources: &Sources) -> Result<(), StoreError> {
+        let nodes = sources
+            .confirmed
+            .keys()
+            .map(|(node, address)| v1::NodeAddress {
+                node_id: node.to_string(),
+                address: address.to_string(),
+            });
+        let message = v1::TaskPortClients {
+            nodes: nodes.collect(),
+            networks: Vec::new(),
+            is_enforced: sources.was_enforced,
+        };
+        self.write(SOURCES, move || message.encode_to_vec()).await
     }
 
     /// Stores which ports are assigned. Of several concurrent writes the last requested one wins, in whichever order
@@ -279,6 +301,21 @@ fn decode_managers(bytes: &[u8]) -> Result<Vec<SocketAddr>, String> {
         .iter()
         .map(|manager| manager.address.parse().map_err(|_| manager.address.clone()))
         .collect()
+}
+
+fn decode_sources(bytes: &[u8]) -> Result<Sources, String> {
+    let message = v1::TaskPortClients::decode(bytes).map_err(|error| error.to_string())?;
+    let source = |node: &v1::NodeAddress| {
+        let key = (
+            NodeId::parse(&node.node_id).ok()?,
+            node.address.parse().ok()?,
+        );
+        Some((key, swarmlet_proto::clock::now()))
+    };
+    Ok(Sources {
+        confirmed: message.nodes.iter().filter_map(source).collect(),
+        was_enforced: message.is_enforced,
+    })
 }
 
 fn decode_incarnation(bytes: &[u8]) -> Result<u64, String> {

@@ -41,6 +41,7 @@ fn table() -> Table {
         }],
         kernel_key: Some(crate::KernelKey([7; 16])),
         balancing_nodes: Vec::new(),
+        task_port_clients: swarmlet_core::task_ports::TaskPortClients::default(),
         metrics_readers: Some(vec!["192.0.2.0/24".parse().unwrap()]),
         ..Table::default()
     }

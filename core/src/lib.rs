@@ -75,7 +75,7 @@ pub use tasks::{
 use traffic::handover;
 pub use traffic::{
     certificates, endpoints, failed_requests, fall_back, guard_delivery, guards, networks, primary,
-    private_ports, redirects,
+    private_ports, redirects, task_ports,
 };
 
 /// Keeps the data of an image's `VOLUME` that lies below a mount.

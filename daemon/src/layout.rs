@@ -64,7 +64,8 @@ impl Layout {
     }
 
     /// The agent's directory.
-    pub(crate) fn agent(&self) -> PathBuf {
+    #[must_use]
+    pub fn agent(&self) -> PathBuf {
         self.root.join("agent")
     }
 

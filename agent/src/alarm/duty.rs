@@ -49,6 +49,8 @@ pub enum Duty {
     EngineFirewall,
     /// Having the engine's chains in the host's firewall, which it needs to start containers.
     EngineChains,
+    /// Keeping other clients from the task ports, and tasks from the instance metadata.
+    PacketFilter,
     /// Deleting the files that a restore or a move has replaced.
     RemoveReplaced,
     /// Reaching the destination of backups, as a manager that may become the leader.
@@ -195,6 +197,13 @@ impl Duty {
                 Impairment::ENGINE_CHAINS,
                 "has lost Docker's firewall rules, so containers cannot reach the internet, and new tasks fail",
                 RESTART_ENGINE,
+            ],
+            Self::PacketFilter => [
+                Impairment::PACKET_FILTER,
+                "cannot set rules of nftables, so any client reaches the task ports of its running tasks, and new tasks \
+                 get none",
+                "run the daemon as root, on a kernel with the modules nf_tables and nft_fib_inet; or close the task \
+                 ports with another firewall, and run `swarmlet cluster update --task-ports-allow 0.0.0.0/0,::/0`",
             ],
             Self::RemoveReplaced => [
                 "remove-replaced",

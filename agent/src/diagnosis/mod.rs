@@ -30,6 +30,7 @@ use swarmlet_core::model::{
 };
 use swarmlet_proto::beat;
 use swarmlet_proto::clock;
+use swarmlet_proto::transport::IdentityStore;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
@@ -122,6 +123,8 @@ pub(crate) struct Watcher {
     session: watch::Receiver<Connection>,
     /// Managers known without a session, by address only.
     managers: Vec<SocketAddr>,
+    /// With it, a test of task ports makes the other node admit this one's source address.
+    identities: Option<IdentityStore>,
     seen: watch::Sender<Seen>,
     suspects: watch::Sender<BTreeSet<SocketAddr>>,
     problems: watch::Sender<Vec<NodeProblem>>,
@@ -147,6 +150,7 @@ impl Watcher {
             told,
             session,
             managers,
+            identities: None,
             seen,
             suspects,
             problems,
@@ -157,6 +161,11 @@ impl Watcher {
             problems: problems_out,
         };
         (watcher, views)
+    }
+
+    pub(crate) fn with_identity(self, identities: IdentityStore) -> Self {
+        let identities = Some(identities);
+        Self { identities, ..self }
     }
 
     pub(crate) async fn run(mut self, stop: CancellationToken) {
@@ -214,7 +223,7 @@ impl Watcher {
             }
             let now = Instant::now();
             for target in due {
-                probe::begin(target, now, results.clone());
+                probe::begin(target, now, results.clone(), self.identities.clone());
             }
             let mut seen = host.borrow().clone();
             seen.tried = Some(targets.tried(self.silent(), now));

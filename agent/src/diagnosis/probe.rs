@@ -1,15 +1,19 @@
 //! Tests whether a port of another node accepts connections, and answers such tests.
 
 use std::io::{self, ErrorKind};
+use std::net::IpAddr;
 use std::time::Duration;
 
+use swarmlet_core::diagnosis::ProbedPort;
 use swarmlet_core::model::Closed;
+use swarmlet_proto::transport::IdentityStore;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::targets::Target;
+use crate::packet_filter::introduce;
 
 /// Time limit of an attempt. The kernel would resend the first packet after a second. A new attempt does the same,
 /// and its result can be told apart.
@@ -25,11 +29,16 @@ pub(super) struct Finished {
     pub(super) outcome: Result<(), Closed>,
 }
 
-/// Starts an attempt in its own task, which ends after one second at the latest.
-pub(super) fn begin(target: Target, begun: Instant, results: mpsc::Sender<Finished>) {
+/// Starts an attempt in its own task. Its result comes after one second at the latest.
+pub(super) fn begin(
+    target: Target,
+    begun: Instant,
+    results: mpsc::Sender<Finished>,
+    identities: Option<IdentityStore>,
+) {
     tokio::spawn(async move {
-        let connected = timeout(DEADLINE, TcpStream::connect(target.address)).await;
-        let outcome = match connected {
+        let mut connected = timeout(DEADLINE, TcpStream::connect(target.address)).await;
+        let outcome = match &connected {
             Ok(Ok(stream)) => {
                 // Closing with a reset leaves no TIME_WAIT on either side. If the option cannot be set, a normal
                 // close works as well.
@@ -38,7 +47,7 @@ pub(super) fn begin(target: Target, begun: Instant, results: mpsc::Sender<Finish
                 }
                 Ok(())
             }
-            Ok(Err(error)) => match judge(&error) {
+            Ok(Err(error)) => match judge(error) {
                 Some(closed) => Err(closed),
                 // The error concerns this node, not the other one.
                 None => {
@@ -48,14 +57,19 @@ pub(super) fn begin(target: Target, begun: Instant, results: mpsc::Sender<Finish
             },
             Err(_) => Err(Closed::Dropped),
         };
+        let finished = Finished {
+            target: target.clone(),
+            begun,
+            outcome,
+        };
         // The receiver is only closed when the agent stops.
-        let _ = results
-            .send(Finished {
-                target,
-                begun,
-                outcome,
-            })
-            .await;
+        let _ = results.send(finished).await;
+        if let (ProbedPort::Tasks, Ok(Ok(stream)), Some(identities)) =
+            (target.port, &mut connected, &identities)
+            && let Err(error) = introduce(stream, &target.node, identities).await
+        {
+            tracing::debug!(%error, node = %target.node, "cannot show the certificate to a node");
+        }
     });
 }
 
@@ -74,7 +88,11 @@ fn judge(error: &io::Error) -> Option<Closed> {
 }
 
 /// Answers the attempts of other nodes by accepting their connections.
-pub(crate) async fn answer(listener: std::net::TcpListener, stop: CancellationToken) {
+pub(crate) async fn answer(
+    listener: std::net::TcpListener,
+    greet: impl Fn(TcpStream, IpAddr),
+    stop: CancellationToken,
+) {
     let listener = listener
         .set_nonblocking(true)
         .and_then(|()| TcpListener::from_std(listener));
@@ -88,7 +106,7 @@ pub(crate) async fn answer(listener: std::net::TcpListener, stop: CancellationTo
     let accepting = async {
         loop {
             match listener.accept().await {
-                Ok((stream, _)) => drop(stream),
+                Ok((stream, source)) => greet(stream, source.ip()),
                 Err(_) => sleep(ACCEPT_PAUSE).await,
             }
         }

@@ -76,7 +76,7 @@ async fn ports_that_answer_are_no_news_and_others_are_observed_until_they_do() {
     let open = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let open_port = open.local_addr().unwrap().port();
     let answering = CancellationToken::new();
-    tokio::spawn(answer(open, answering.clone()));
+    tokio::spawn(answer(open, |_, _| {}, answering.clone()));
     let closed = closed_port().await;
     let mut fixture = Fixture::start(FakeRuntime::new(), Watched::default(), Vec::new());
     let peer = |number, probe_port| Peer {
@@ -101,7 +101,7 @@ async fn ports_that_answer_are_no_news_and_others_are_observed_until_they_do() {
     assert!(failing[0].lasting >= diagnosis::SUSPECT);
 
     let again = std::net::TcpListener::bind(("127.0.0.1", closed)).unwrap();
-    tokio::spawn(answer(again, answering.clone()));
+    tokio::spawn(answer(again, |_, _| {}, answering.clone()));
     let healed = seen.wait_for(|seen| seen.failing.is_empty());
     tokio::time::timeout(LIMIT, healed).await.unwrap().unwrap();
     answering.cancel();

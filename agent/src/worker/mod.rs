@@ -74,6 +74,7 @@ use crate::evictor::Reservations;
 use crate::files::Files;
 use crate::network::listening::{Listener, Listening};
 use crate::network::{HostNetwork, OwnTasks};
+use crate::packet_filter::PacketFilter;
 use crate::ports::Ports;
 use crate::runtime::{Container, Listed, Runtime, RuntimeError, RuntimeEvent, Scope};
 use crate::store::{Store, StoreError};
@@ -94,6 +95,7 @@ pub(crate) struct Worker {
     files: Files,
     credentials: Option<Arc<Credentials>>,
     ports: Ports,
+    filter: Option<PacketFilter>,
     commands: mpsc::Receiver<Command>,
     outbox: watch::Sender<Outbox>,
     entries: BTreeMap<TaskId, Entry>,
@@ -200,6 +202,7 @@ impl Worker {
             files: Files::default(),
             credentials: None,
             ports,
+            filter: None,
             commands: ends.commands,
             outbox,
             entries,
@@ -261,6 +264,16 @@ impl Worker {
             credentials,
             ..self
         }
+    }
+
+    /// Tells the filter about the stored tasks at once: it must not replace the rules of an earlier daemon by fewer.
+    pub(crate) fn with_filter(self, filter: PacketFilter) -> Self {
+        let worker = Self {
+            filter: Some(filter),
+            ..self
+        };
+        worker.publish_guarded();
+        worker
     }
 
     /// Runs until `stop` is cancelled. The tasks continue to run.

@@ -4,6 +4,7 @@ use swarmlet_core::model::{TaskId, TaskState};
 
 use super::task_state::Entry;
 use super::{Worker, outbox};
+use crate::packet_filter::GuardedTasks;
 
 impl Worker {
     /// Tells the router which of the node's own endpoints accept connections.
@@ -31,6 +32,20 @@ impl Worker {
         let looked = self.has_looked();
         self.own_tasks
             .send_if_modified(|own| own.replace(own.complete || looked, tasks));
+    }
+
+    /// Tells the packet filter which ports and containers it guards.
+    pub(super) fn publish_guarded(&self) {
+        let Some(filter) = &self.filter else { return };
+        let mut guarded = GuardedTasks::default();
+        for (id, ports) in self.ports.held() {
+            let entry = self.entries.get(id);
+            guarded.add_ports(entry.and_then(|entry| entry.task.as_ref()), ports);
+        }
+        for (task, address) in self.entries.values().filter_map(Entry::container_address) {
+            guarded.add_container(task, address);
+        }
+        filter.set_tasks(guarded);
     }
 
     /// Tells the evictor how much memory each container reserves.

@@ -12,6 +12,7 @@ use super::task_state::{Outcome, Step};
 use crate::credentials::{Credentials, Way};
 use crate::kept_logs;
 use crate::network::HostNetwork;
+use crate::packet_filter::PacketFilter;
 use crate::runtime::plain_files::{self, PlainFile};
 use crate::runtime::{Container, ContainerState, Runtime, RuntimeError, Scope};
 
@@ -22,6 +23,7 @@ pub(super) struct RunStep {
     /// Its variables contain the values of secrets.
     pub(super) task: Option<Task>,
     pub(super) credentials: Option<Arc<Credentials>>,
+    pub(super) filter: Option<PacketFilter>,
     pub(super) ports: Vec<TaskPort>,
     /// The secrets and configs of the containers that are to start, by the identifiers of the task's parts.
     pub(super) files: BTreeMap<TaskId, Vec<PlainFile>>,
@@ -137,6 +139,12 @@ impl RunStep {
     }
 
     pub(super) async fn run(mut self) -> Result<Outcome, RuntimeError> {
+        // An update stops the old task before the start, but after the preparation.
+        if let (Step::Prepare | Step::Start, Some(filter), Some(task)) =
+            (self.step, &self.filter, &self.task)
+        {
+            filter.protect(task).await?;
+        }
         self.add_credentials().await?;
         if self.step == Step::Remove {
             self.keep_logs().await;

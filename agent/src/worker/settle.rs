@@ -42,6 +42,7 @@ impl Worker {
         // Published before anything is started, because a new container may get the address of one that is gone.
         self.publish_own();
         self.publish_own_tasks();
+        self.publish_guarded();
         self.publish_reservations();
         let unclear = self.entries.values().any(Entry::is_unclear);
         for id in &ids {
@@ -219,6 +220,7 @@ impl Worker {
             id: id.clone(),
             task,
             credentials: self.credentials.clone(),
+            filter: self.filter.clone(),
             ports,
             files,
             grace: entry.grace(),
@@ -228,6 +230,9 @@ impl Worker {
             network: self.network.clone(),
             connected: (self.connected.clone(), self.own_tasks.borrow().number),
         };
+        if step == Step::Start {
+            self.publish_guarded();
+        }
         let places = match step {
             Step::Start => Some(self.slots.clone()),
             // These steps are not limited. A stop mostly waits for the task itself, and an inspection is cheap. The

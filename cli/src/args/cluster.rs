@@ -55,6 +55,11 @@ pub(crate) struct ClusterUpdateArgs {
     /// Separate networks with commas. They replace the earlier list. `none` allows only the cluster.
     #[arg(long, value_name = "NETWORKS", value_delimiter = ',')]
     pub(crate) metrics_allow: Option<Vec<String>>,
+    /// Networks outside the cluster that may connect to task ports
+    ///
+    /// Separate networks with commas. They replace the earlier list. `none` allows only the cluster.
+    #[arg(long, value_name = "NETWORKS", value_delimiter = ',')]
+    pub(crate) task_ports_allow: Option<Vec<String>>,
     /// Post failures as JSON to this URL, such as a Slack webhook
     ///
     /// `-` reads the URL from standard input. `none` turns notifications off.

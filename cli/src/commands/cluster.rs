@@ -39,15 +39,14 @@ pub(crate) async fn run(command: ClusterCommand, client: &Client) -> Result<()> 
         args.notify.as_deref() != Some("-") || args.notify != args.notify_ping,
         "--notify and --notify-ping cannot both read standard input: set them with two commands"
     );
-    let metrics_allow = args
-        .metrics_allow
-        .as_deref()
-        .map(metrics_networks)
-        .transpose()?;
+    let [metrics_allow, task_ports_allow] = [&args.metrics_allow, &args.task_ports_allow]
+        .map(|given| given.as_deref().map(network_list).transpose());
+    let (metrics_allow, task_ports_allow) = (metrics_allow?, task_ports_allow?);
     backup_schedule::configure(&args, client).await?;
     let request = v1::UpdateClusterRequest {
         expected: 0,
         metrics_allow,
+        task_ports_allow,
         managers: args.managers,
         task_history_limit: args.task_history_limit,
         add_manager_roles: args.manager_role_add,
@@ -62,10 +61,23 @@ pub(crate) async fn run(command: ClusterCommand, client: &Client) -> Result<()> 
     if request != v1::UpdateClusterRequest::default() {
         let scales = request.scale_hosts.is_some() || request.shrink_after_ns.is_some();
         let answer = call(client.control().update_cluster(request)).await?;
-        anyhow::ensure!(
-            answer.limits_metrics || args.metrics_allow.is_none(),
-            "the leader runs an earlier version, which ignores --metrics-allow: upgrade all nodes, and repeat the command"
-        );
+        for (flag, given, is_known) in [
+            (
+                "--metrics-allow",
+                &args.metrics_allow,
+                answer.limits_metrics,
+            ),
+            (
+                "--task-ports-allow",
+                &args.task_ports_allow,
+                answer.filters_task_ports,
+            ),
+        ] {
+            anyhow::ensure!(
+                is_known || given.is_none(),
+                "the leader runs an earlier version, which ignores {flag}: upgrade all nodes, and repeat the command"
+            );
+        }
         if scales {
             anyhow::ensure!(
                 !answer.scaling.is_empty(),
@@ -88,7 +100,7 @@ pub(crate) async fn run(command: ClusterCommand, client: &Client) -> Result<()> 
     Ok(())
 }
 
-fn metrics_networks(given: &[String]) -> Result<v1::CidrList> {
+fn network_list(given: &[String]) -> Result<v1::CidrList> {
     let listed = given.iter().filter(|_| given != ["none"]);
     let networks = listed.map(|text| {
         Ok(text

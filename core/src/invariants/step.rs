@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use super::state::MEMBERS_PER_SLOT;
 use super::{Violation, ensure};
-use crate::model::{Protocol, Resources, Service, Task, TaskState, Version};
+use crate::model::{Node, Protocol, Resources, Service, Task, TaskState, Version};
 use crate::scheduler::reserved;
 use crate::state::State;
 
@@ -163,8 +163,28 @@ pub(super) fn tasks(before: &State, after: &State) -> Result<(), Violation> {
             continue;
         };
         task(old, new)?;
+        let home = new.node.as_ref().and_then(|node| before.node(node));
+        if old.node.is_none() && !home.is_some_and(Node::lacks_packet_filter) {
+            keeps_plain_ports(new)?;
+        }
     }
     Ok(())
+}
+
+fn keeps_plain_ports(task: &Task) -> Result<(), Violation> {
+    let is_lost = task.ports.iter().any(|port| {
+        port.protocol == Protocol::Tcp
+            && task.relayed_targets.contains(&port.target)
+            && port.address.is_none()
+            && !port.options.reads_http()
+            && port.options.terminated_tls().is_none()
+    });
+    ensure(!is_lost, || {
+        format!(
+            "task {}: a plain port or one with passthrough has lost its task port",
+            task.id
+        )
+    })
 }
 
 fn task(old: &Task, new: &Task) -> Result<(), Violation> {
@@ -182,16 +202,6 @@ fn task(old: &Task, new: &Task) -> Result<(), Violation> {
         && (old.private_ports, &old.relayed_targets) != (new.private_ports, &new.relayed_targets)
     {
         return broken("its task ports changed, although a container keeps them");
-    }
-    let mut relayed = new.ports.iter().filter(|port| {
-        port.protocol == Protocol::Tcp && new.relayed_targets.contains(&port.target)
-    });
-    if relayed.any(|port| {
-        port.address.is_none()
-            && !port.options.reads_http()
-            && port.options.terminated_tls().is_none()
-    }) {
-        return broken("a plain port or one with passthrough has lost its task port");
     }
     if old.draining.is_some() && old.draining != new.draining {
         return broken("stopped draining");

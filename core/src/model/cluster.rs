@@ -135,6 +135,9 @@ pub struct ClusterSpec {
     /// version 0.4 and earlier, where every client may.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub metrics_allow: Option<Vec<Cidr>>,
+    /// The networks outside the cluster that may connect to task ports.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub task_ports_allow: Vec<Cidr>,
 }
 
 /// Which EC2 instances may join without a token.
@@ -223,6 +226,7 @@ impl Default for ClusterSpec {
             scale_hosts: None,
             shrink_after: None,
             metrics_allow: None,
+            task_ports_allow: Vec::new(),
             node_unknown_after: Duration::from_secs(4),
             node_replace_delay: Duration::from_secs(3),
             address_pool: Self::DEFAULT_ADDRESS_POOL

@@ -51,6 +51,18 @@ impl TaskSpec {
     /// The value of [`defaults`](Self::defaults) from which containers meet what they meet under Docker Compose.
     pub const COMPOSE_DEFAULTS: u32 = 2;
 
+    /// The value of [`defaults`](Self::defaults) from which the instance metadata service is closed to containers.
+    pub const CLOSED_METADATA: u32 = 7;
+
+    /// Whether its containers may connect to the instance metadata service. They share one network.
+    #[must_use]
+    pub fn may_reach_metadata(&self) -> bool {
+        let mut containers = self.containers.iter();
+        self.defaults < Self::CLOSED_METADATA
+            || self.engine_network() == Some(super::EngineNetwork::Host)
+            || containers.any(|container| container.settings.instance_metadata())
+    }
+
     /// Whether the defaults of version 0.2 apply. If not, containers must behave as under version 0.1.0.
     #[must_use]
     pub fn has_compose_defaults(&self) -> bool {

@@ -68,8 +68,17 @@ impl Node {
 
     /// Whether its engine has lost its chains in the firewall. Running tasks continue, but most new ones cannot start.
     pub(crate) fn lacks_engine_chains(&self) -> bool {
+        self.fails_duty(Impairment::ENGINE_CHAINS)
+    }
+
+    /// Whether it cannot keep other clients from its task ports.
+    pub(crate) fn lacks_packet_filter(&self) -> bool {
+        self.fails_duty(Impairment::PACKET_FILTER)
+    }
+
+    fn fails_duty(&self, duty: &str) -> bool {
         let mut kinds = self.problems.iter().map(|problem| &problem.kind);
-        kinds.any(|kind| matches!(kind, ProblemKind::Impaired(found) if found.duty == Impairment::ENGINE_CHAINS))
+        kinds.any(|kind| matches!(kind, ProblemKind::Impaired(found) if found.duty == duty))
     }
 
     /// Whether other nodes reach its host although its heartbeats have stopped. Its containers may then still run.

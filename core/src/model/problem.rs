@@ -119,6 +119,8 @@ impl Impairment {
     pub const MEMORY: &str = "memory";
     /// The duty of a node whose firewall has lost the engine's chains, without which most containers cannot start.
     pub const ENGINE_CHAINS: &str = "engine-chains";
+    /// The duty of a node that cannot keep other clients from its task ports.
+    pub const PACKET_FILTER: &str = "packet-filter";
 
     /// The duty of a node whose firewall keeps the clients of the kernel path from the proxy.
     pub const FALL_BACK: &str = "fall-back";

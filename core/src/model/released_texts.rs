@@ -50,9 +50,6 @@ pub(crate) const TWO_WRITERS: &str = "warning: risk of two writers";
 /// Part of Docker's warning about an image without a digest.
 pub const NOT_ON_REGISTRY: &str = "could not be accessed on a registry";
 
-/// Part of the only warning of `init` and `join` that `up` repeats.
-pub const PUBLIC_ADDRESS: &str = "is a public address";
-
 /// Begins the stored reason of an Auto Scaling group whose new hosts are overdue.
 pub(crate) fn late_hosts(group: &str) -> String {
     format!("new hosts of group {group} have not joined")
@@ -145,7 +142,6 @@ mod tests {
             (ONE_HOST, "note: all replicas"),
             (TWO_WRITERS, "warning: risk of two writers"),
             (NOT_ON_REGISTRY, "could not be accessed on a registry"),
-            (PUBLIC_ADDRESS, "is a public address"),
         ] {
             assert_eq!(text, released);
         }

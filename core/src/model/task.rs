@@ -114,6 +114,15 @@ pub enum DependencyState {
 }
 
 impl Task {
+    /// Whether its node binds a task port for it.
+    #[must_use]
+    pub fn has_task_ports(&self) -> bool {
+        let mut ports = self.ports.iter();
+        ports.any(|port| {
+            port.mode == PortMode::Ingress && !self.is_private(port.protocol, port.target)
+        })
+    }
+
     /// Whether only the balancer and the relay of its node reach a published target.
     #[must_use]
     pub fn is_private(&self, protocol: Protocol, target: u16) -> bool {

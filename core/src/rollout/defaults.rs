@@ -1,7 +1,7 @@
 //! Gives a service the defaults of this release with its next change, and not before.
 //!
 //! A default is what a container gets where its specification is silent: a start period, a resolver, limits for its
-//! logs. [`TaskSpec::defaults`] says which release's defaults apply. It is part of the specification, so a task that
+//! logs, no way to the instance metadata. [`TaskSpec::defaults`] says which release's defaults apply. It is part of the specification, so a task that
 //! restarts or moves keeps it, and a rollback restores it. Code that applies a newer default asks
 //! [`TaskSpec::has_compose_defaults`], and never writes the default into the specification.
 //!
@@ -81,10 +81,10 @@ pub fn choose(state: &State, service: Option<&Service>, spec: &mut ServiceSpec) 
         }
     }
     // A manager of an earlier version would drop the value from its state.
-    spec.task.defaults = match rules::is_in_force(state, TaskSpec::COMPOSE_DEFAULTS) {
-        true => TaskSpec::COMPOSE_DEFAULTS,
-        false => 0,
-    };
+    spec.task.defaults = [TaskSpec::CLOSED_METADATA, TaskSpec::COMPOSE_DEFAULTS]
+        .into_iter()
+        .find(|schema| rules::is_in_force(state, *schema))
+        .unwrap_or(0);
 }
 
 #[cfg(test)]

@@ -13,6 +13,9 @@ pub const SCHEMA: u32 = 2;
 /// Agents of earlier schemas do not know [`Task::relayed_targets`](crate::model::Task::relayed_targets).
 const RELAYED_SCHEMA: u32 = 5;
 
+/// Agents of earlier schemas do not filter their task ports, and do not show their certificates to those that do.
+pub const FILTER_SCHEMA: u32 = 7;
+
 /// Why a target behind TLS or an inherited guard still gets a task port.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum RelayObstacle<'a> {
@@ -36,9 +39,15 @@ pub(crate) fn are_closed(state: &State, node: &Node, ports: &[PortSpec]) -> bool
         && state.nodes().all(is_ready)
 }
 
-/// The [`protected_targets`] that get no task port, if a task starts on this node now.
+/// The [`protected_targets`] that get no task port, if a task starts on this node now. On a node that cannot filter its
+/// task ports, these are all TCP targets.
 pub(crate) fn relayed_targets(state: &State, node: &Node, ports: &[PortSpec]) -> Vec<u16> {
-    let targets = protected_targets(ports, |port| inherits_guard(state, port));
+    let mut targets = protected_targets(ports, |port| inherits_guard(state, port));
+    if node.lacks_packet_filter() && is_in_force(state, FILTER_SCHEMA) {
+        let is_relayed =
+            |port: &&PortSpec| port.protocol == Protocol::Tcp && port.mode == PortMode::Ingress;
+        targets.extend(ports.iter().filter(is_relayed).map(|port| port.target));
+    }
     if targets.is_empty() || relay_obstacle(state, node).is_some() {
         return Vec::new();
     }

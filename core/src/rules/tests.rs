@@ -70,7 +70,7 @@ fn defaults_are_compared_by_every_manager() {
     let container = (&container.settings, &container.engine, &container.check);
     assert_eq!(
         serde_json::to_string(&container).unwrap(),
-        "[{\"StopGracePeriod\":10000000000,\"UnhealthyAction\":\"restart\"},\
+        "[{\"StopGracePeriod\":10000000000,\"UnhealthyAction\":\"restart\",\"InstanceMetadata\":false},\
          {\"TTY\":false,\"OpenStdin\":false,\"ReadOnly\":false,\"Privileged\":false,\"OomScoreAdj\":0},\
          {\"Probe\":{\"Tcp\":{\"Port\":null}},\"Interval\":2000000000,\"Timeout\":1000000000,\
          \"Rise\":2,\"Fall\":3,\"StartPeriod\":60000000000,\"Host\":\"localhost\"}]"

@@ -66,6 +66,11 @@ pub const FEATURES: &[Feature] = &[
         is_used: |asked| matches!(asked, Asked::Command(Command::UpdateCluster { spec, .. }) if spec.metrics_allow.is_some()),
     },
     Feature {
+        name: "`cluster update --task-ports-allow`",
+        schema: crate::rules::private_ports::FILTER_SCHEMA,
+        is_used: |asked| matches!(asked, Asked::Command(Command::UpdateCluster { spec, .. }) if !spec.task_ports_allow.is_empty()),
+    },
+    Feature {
         name: "the roles of tasks",
         schema: 5,
         is_used: |asked| matches!(asked, Asked::Command(Command::NotePrimary(_))),

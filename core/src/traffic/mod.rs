@@ -11,3 +11,4 @@ pub mod networks;
 pub mod primary;
 pub mod private_ports;
 pub mod redirects;
+pub mod task_ports;

@@ -1,7 +1,7 @@
 //! Private ports: ingress ports that are published only on a loopback address, such as `127.0.0.1:5432:5432`, or
 //! only with a [guard](crate::guards).
 //!
-//! A task port answers everyone who reaches its host, and a firewall cannot tell another node's balancer from that
+//! A task port answers [all nodes](crate::task_ports), and a firewall cannot tell another node's balancer from that
 //! node's containers, because both have the node's address. A private port therefore has no task port:
 //!
 //! ```text

@@ -1,18 +1,29 @@
 //! The instance metadata service, version 2.
 
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use hyper::http::request::Builder;
-use hyper::{Request, StatusCode};
+use hyper::{Request, StatusCode, Uri};
 use swarmlet_core::model::Cidr;
 use swarmlet_http_client::{HttpClient, OnlyReads};
+use tokio::net::lookup_host;
 use tokio::sync::Mutex;
+use tokio::time::timeout;
 
 use crate::error::{AwsError, Result};
 
 const ADDRESS: &str = "http://169.254.169.254";
+
+const USUAL_ADDRESSES: [SocketAddr; 2] = [
+    SocketAddr::new(IpAddr::V4(Ipv4Addr::new(169, 254, 169, 254)), 80),
+    SocketAddr::new(
+        IpAddr::V6(Ipv6Addr::new(0xfd00, 0xec2, 0, 0, 0, 0, 0, 0x254)),
+        80,
+    ),
+];
 
 /// The service answers within milliseconds, unless a firewall blocks it.
 const DEADLINE: Duration = Duration::from_secs(2);
@@ -41,6 +52,26 @@ impl Metadata {
             .as_deref()
             .or_else(|| is_ec2().then_some(ADDRESS))
             .map(Self::at)
+    }
+
+    /// Where a service may answer on this host: at the usual addresses, and at the configured endpoint.
+    pub async fn socket_addresses() -> Vec<SocketAddr> {
+        let mut addresses = USUAL_ADDRESSES.to_vec();
+        let url = Self::find().and_then(|service| service.url.parse::<Uri>().ok());
+        if let Some((url, host)) = url.as_ref().and_then(|url| Some((url, url.host()?))) {
+            let usual_port = if url.scheme_str() == Some("https") {
+                443
+            } else {
+                80
+            };
+            let name = format!("{host}:{}", url.port_u16().unwrap_or(usual_port));
+            // A name without an address leads no container anywhere either.
+            let found = timeout(DEADLINE, lookup_host(name)).await;
+            addresses.extend(found.into_iter().flatten().flatten());
+        }
+        addresses.sort();
+        addresses.dedup();
+        addresses
     }
 
     pub(crate) fn at(url: &str) -> Self {

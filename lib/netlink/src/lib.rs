@@ -11,6 +11,8 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use rustix::buffer::spare_capacity;
+use rustix::io::Errno;
+use rustix::net::sockopt::set_socket_send_buffer_size_force;
 use rustix::net::{
     AddressFamily, Protocol, RecvFlags, SendFlags, SocketFlags, SocketType, netlink, recv, send,
     socket_with,
@@ -25,6 +27,8 @@ pub const ACK: u16 = 4;
 pub const EXCLUSIVE: u16 = 0x200;
 /// Creates the object if it does not exist.
 pub const CREATE: u16 = 0x400;
+/// Adds the object at the end of its list.
+pub const APPEND: u16 = 0x800;
 const REQUEST: u16 = 1;
 const ERROR: u16 = 2;
 const DONE: u16 = 3;
@@ -62,6 +66,15 @@ impl Netlink {
         Self::open(Some(netlink::SOCK_DIAG))
     }
 
+    /// Opens a socket for netfilter.
+    ///
+    /// # Errors
+    ///
+    /// As for socket(2).
+    pub fn netfilter() -> io::Result<Self> {
+        Self::open(Some(netlink::NETFILTER))
+    }
+
     fn open(protocol: Option<Protocol>) -> io::Result<Self> {
         // The kernel responds before `send` and `recv` return, so a missing response is an error and not a wait.
         let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
@@ -84,15 +97,8 @@ impl Netlink {
         parse: impl Fn(&[u8]) -> Option<T>,
     ) -> io::Result<Vec<T>> {
         let sequence = self.sequence.fetch_add(1, Ordering::Relaxed);
-        let request = [
-            &((HEADER_LEN + body.len()) as u32).to_ne_bytes()[..],
-            &kind.to_ne_bytes(),
-            &(REQUEST | flags).to_ne_bytes(),
-            &sequence.to_ne_bytes(),
-            &[0; 4],
-            body,
-        ];
-        send(&self.socket, &request.concat(), SendFlags::empty())?;
+        let request = frame(kind, flags, sequence, body);
+        send(&self.socket, &request, SendFlags::empty())?;
         let (mut parsed, mut buffer) = (Vec::new(), Vec::with_capacity(BUFFER_LEN));
         loop {
             buffer.clear();
@@ -121,6 +127,36 @@ impl Netlink {
     pub fn command(&self, kind: u16, flags: u16, body: &[u8]) -> io::Result<()> {
         self.query(kind, flags | ACK, body, |_| None::<()>)
             .map(drop)
+    }
+
+    /// Sends requests in one datagram, as a transaction needs it. Each has a kind, flags without [`ACK`], and a body.
+    ///
+    /// # Errors
+    ///
+    /// The first error that the kernel reports.
+    pub fn batch(&self, requests: &[(u16, u16, Vec<u8>)]) -> io::Result<()> {
+        let sequence = self.sequence.fetch_add(1, Ordering::Relaxed);
+        let framed = requests
+            .iter()
+            .flat_map(|(kind, flags, body)| frame(*kind, *flags, sequence, body));
+        let datagram = Vec::from_iter(framed);
+        if datagram.len() > BUFFER_LEN {
+            set_socket_send_buffer_size_force(&self.socket, datagram.len() + BUFFER_LEN)?;
+        }
+        send(&self.socket, &datagram, SendFlags::empty())?;
+        // Only failures are answered. All answers are read, so that none fills the socket.
+        let (mut result, mut answer) = (Ok(()), [0; HEADER_LEN + 4]);
+        loop {
+            match recv(&self.socket, &mut answer, RecvFlags::empty()) {
+                Ok(_) if number(&answer, 8) == Some(sequence) => {
+                    let code = number(&answer, HEADER_LEN).unwrap_or(0).cast_signed();
+                    result = result.and(Err(io::Error::from_raw_os_error(-code)));
+                }
+                Ok(_) => {}
+                Err(Errno::AGAIN) => return result,
+                Err(error) => return result.and(Err(error.into())),
+            }
+        }
     }
 }
 
@@ -170,6 +206,18 @@ pub fn records(mut rest: &[u8]) -> impl Iterator<Item = &[u8]> {
     })
 }
 
+fn frame(kind: u16, flags: u16, sequence: u32, body: &[u8]) -> Vec<u8> {
+    let parts = [
+        &((HEADER_LEN + body.len()) as u32).to_ne_bytes()[..],
+        &kind.to_ne_bytes(),
+        &(REQUEST | flags).to_ne_bytes(),
+        &sequence.to_ne_bytes(),
+        &[0; 4],
+        body,
+    ];
+    parts.concat()
+}
+
 /// The kind, the sequence number and the body of each message.
 fn messages(mut rest: &[u8]) -> impl Iterator<Item = (u16, u32, &[u8])> {
     iter::from_fn(move || {
@@ -212,10 +260,7 @@ mod tests {
         let netlink = Netlink::route().unwrap();
         let missing = [0, i32::MAX, 0, 0].map(i32::to_ne_bytes).concat();
         let error = netlink.command(RTM_GETLINK, 0, &missing).unwrap_err();
-        assert_eq!(
-            error.raw_os_error(),
-            Some(rustix::io::Errno::NODEV.raw_os_error())
-        );
+        assert_eq!(error.raw_os_error(), Some(Errno::NODEV.raw_os_error()));
         let indexes = netlink.query(RTM_GETLINK, DUMP, &[0; 16], |body| number(body, 4));
         assert!(indexes.unwrap().contains(&1), "loopback is missing");
     }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use swarmlet_core::command::Command;
-use swarmlet_core::model::{AwsTrust, ClusterSpec, InvalidCidr, ScaleHosts, Version};
+use swarmlet_core::model::{AwsTrust, Cidr, ClusterSpec, InvalidCidr, ScaleHosts, Version};
 use swarmlet_core::schema::{self, Asked, Feature};
 use swarmlet_core::state::State;
 use swarmlet_core::{aws_roles, hosts};
@@ -67,9 +67,15 @@ impl ControlService {
             version,
             scaling,
             limits_metrics: true,
+            filters_task_ports: true,
             warnings,
         })
     }
+}
+
+fn networks(list: &v1::CidrList) -> Result<Vec<Cidr>, Status> {
+    let parsed: Result<_, InvalidCidr> = list.networks.iter().map(|text| text.parse()).collect();
+    parsed.map_err(|error| Status::invalid_argument(error.to_string()))
 }
 
 fn update(
@@ -88,10 +94,17 @@ fn update(
         spec.address_pool = pool.parse().map_err(invalid)?;
     }
     if let Some(list) = &request.metrics_allow {
-        let networks: Result<Vec<_>, InvalidCidr> =
-            list.networks.iter().map(|text| text.parse()).collect();
-        spec.metrics_allow =
-            Some(networks.map_err(|error| Status::invalid_argument(error.to_string()))?);
+        spec.metrics_allow = Some(networks(list)?);
+    }
+    if let Some(list) = &request.task_ports_allow {
+        spec.task_ports_allow = networks(list)?;
+        let is_typo =
+            |network: &&Cidr| network.prefix() == 0 && !network.address().is_unspecified();
+        if let Some(network) = spec.task_ports_allow.iter().find(is_typo) {
+            return Err(Status::invalid_argument(format!(
+                "{network} would admit every client: correct the prefix length, or write 0.0.0.0/0 or ::/0"
+            )));
+        }
     }
     edit_roles(spec.aws.as_mut(), request)?;
     spec.scale_hosts = match request.scale_hosts.as_deref() {

@@ -181,11 +181,13 @@ fn is_same(one: &Table, other: &Table) -> bool {
         kernel_key,
         metrics_readers,
         balancing_nodes,
+        task_port_clients,
     } = one;
     (listeners, relays, kernel_key) == (&other.listeners, &other.relays, &other.kernel_key)
         && (networks, https, splits) == (&other.networks, &other.https, &other.splits)
         && (zones, metrics_readers) == (&other.zones, &other.metrics_readers)
-        && *balancing_nodes == other.balancing_nodes
+        && (balancing_nodes, task_port_clients)
+            == (&other.balancing_nodes, &other.task_port_clients)
 }
 
 fn replace<T: PartialEq>(told: &mut Arc<T>, now: T) -> bool {

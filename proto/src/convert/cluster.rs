@@ -15,7 +15,7 @@ record!(Cluster {
     created_at = created_at_ms, recoveries = recoveries_ms
 });
 record!(ClusterSpec {
-    task_history_limit, address_pool, managers, aws, scale_hosts, metrics_allow;
+    task_history_limit, address_pool, managers, aws, scale_hosts, metrics_allow, task_ports_allow;
     shrink_after = shrink_after_ns,
     node_unknown_after = node_unknown_after_ns, node_replace_delay = node_replace_delay_ns
 });

@@ -160,6 +160,8 @@ const LATER: &[(u32, &Path)] = &[
     (5, &[5, 680]),
     // cluster.spec.metrics_allow
     (5, &[2, 4, 670]),
+    // cluster.spec.task_ports_allow
+    (7, &[2, 4, 1230]),
     // certificates.prefers_http and order.key_authorization
     (5, &[701, 670]),
     (5, &[701, 4, 670]),

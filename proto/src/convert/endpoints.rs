@@ -5,6 +5,7 @@ use swarmlet_core::endpoints::{
     Passwords, Redirect, ServerCertificate, Table, Zones,
 };
 use swarmlet_core::model::{NodeId, Protocol, ServiceId, TaskId};
+use swarmlet_core::task_ports::TaskPortClients;
 
 use super::Malformed;
 use super::field::{
@@ -48,6 +49,9 @@ impl From<&Table> for v1::EndpointTable {
             zones: (table.zones != Zones::default()).then(|| (&table.zones).into()),
             https: Some((&table.https).into()),
             metrics_readers: table.metrics_readers.encode(),
+            task_port_clients: Some(&table.task_port_clients)
+                .filter(|clients| **clients != TaskPortClients::default())
+                .map(Into::into),
             balancing_nodes: table
                 .balancing_nodes
                 .iter()
@@ -56,6 +60,41 @@ impl From<&Table> for v1::EndpointTable {
             kernel_key: table.kernel_key.map(|key| v1::KernelKey {
                 data: key.0.to_vec(),
             }),
+        }
+    }
+}
+
+impl From<&TaskPortClients> for v1::TaskPortClients {
+    fn from(clients: &TaskPortClients) -> Self {
+        let nodes = clients.nodes.iter().map(|(node, address)| v1::NodeAddress {
+            node_id: node.to_string(),
+            address: address.to_string(),
+        });
+        Self {
+            nodes: nodes.collect(),
+            networks: clients.networks.iter().map(ToString::to_string).collect(),
+            is_enforced: clients.is_enforced,
+        }
+    }
+}
+
+/// An entry that cannot be read admits no client.
+impl From<v1::TaskPortClients> for TaskPortClients {
+    fn from(message: v1::TaskPortClients) -> Self {
+        let node = |node: &v1::NodeAddress| {
+            Some((
+                NodeId::parse(&node.node_id).ok()?,
+                node.address.parse().ok()?,
+            ))
+        };
+        Self {
+            nodes: message.nodes.iter().filter_map(node).collect(),
+            networks: message
+                .networks
+                .iter()
+                .flat_map(|text| text.parse())
+                .collect(),
+            is_enforced: message.is_enforced,
         }
     }
 }

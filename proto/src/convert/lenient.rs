@@ -91,6 +91,10 @@ impl LenientReader {
                 .iter()
                 .flat_map(|node| NodeId::parse(node))
                 .collect(),
+            task_port_clients: message
+                .task_port_clients
+                .map(Into::into)
+                .unwrap_or_default(),
             metrics_readers: message.metrics_readers.map(|list| {
                 list.networks
                     .iter()

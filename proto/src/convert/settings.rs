@@ -25,7 +25,8 @@ record!(ContainerSettings {;
     stop_grace_period = stop_grace_period_ns,
     unhealthy_action = unhealthy_action,
     domainname = domainname,
-    aws_role = aws_role
+    aws_role = aws_role,
+    instance_metadata = instance_metadata
 });
 settings!(ContainerSettings);
 
@@ -141,6 +142,14 @@ pub(super) const LATER: &[(u32, &[u32])] = &[
     (3, &[900, 12, 8, 1, 6, 480]), // ContainerSettings.aws_role
     (3, &[900, 16, 8, 1, 6, 480]), // ContainerSettings.aws_role
     (3, &[901, 3, 5, 2, 8, 1, 6, 480]), // ContainerSettings.aws_role
+    (7, &[4, 5, 8, 1, 6, 1230]), // ContainerSettings.instance_metadata
+    (7, &[4, 8, 8, 1, 6, 1230]), // ContainerSettings.instance_metadata
+    (7, &[5, 7, 1, 6, 1230]), // ContainerSettings.instance_metadata
+    (7, &[6, 1, 6, 1230]), // ContainerSettings.instance_metadata
+    (7, &[160, 700, 11, 1, 6, 1230]), // ContainerSettings.instance_metadata
+    (7, &[900, 12, 8, 1, 6, 1230]), // ContainerSettings.instance_metadata
+    (7, &[900, 16, 8, 1, 6, 1230]), // ContainerSettings.instance_metadata
+    (7, &[901, 3, 5, 2, 8, 1, 6, 1230]), // ContainerSettings.instance_metadata
     (2, &[4, 5, 8, 1, 30, 3, 6]), // CheckTiming.host
     (2, &[4, 8, 8, 1, 30, 3, 6]), // CheckTiming.host
     (2, &[5, 7, 1, 30, 3, 6]), // CheckTiming.host

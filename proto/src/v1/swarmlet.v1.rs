@@ -423,6 +423,8 @@ pub struct ContainerSettings {
     pub domainname: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(string, optional, tag = "480")]
     pub aws_role: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(bool, optional, tag = "1230")]
+    pub instance_metadata: ::core::option::Option<bool>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct EngineSettings {
@@ -4011,6 +4013,9 @@ pub struct ClusterSpec {
     pub shrink_after_ns: ::core::option::Option<u64>,
     #[prost(message, optional, tag = "670")]
     pub metrics_allow: ::core::option::Option<CidrList>,
+    /// In CIDR notation.
+    #[prost(string, repeated, tag = "1230")]
+    pub task_ports_allow: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 #[prost(skip_debug)]
@@ -4058,6 +4063,27 @@ pub struct EndpointTable {
     /// The ids of the nodes that are not down, sorted. Empty from managers before version 0.6.
     #[prost(string, repeated, tag = "980")]
     pub balancing_nodes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Absent from managers before version 0.7.
+    #[prost(message, optional, tag = "1230")]
+    pub task_port_clients: ::core::option::Option<TaskPortClients>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct TaskPortClients {
+    #[prost(message, repeated, tag = "1")]
+    pub nodes: ::prost::alloc::vec::Vec<NodeAddress>,
+    /// In CIDR notation.
+    #[prost(string, repeated, tag = "2")]
+    pub networks: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(bool, tag = "3")]
+    pub is_enforced: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct NodeAddress {
+    #[prost(string, tag = "1")]
+    pub node_id: ::prost::alloc::string::String,
+    /// An IP address.
+    #[prost(string, tag = "2")]
+    pub address: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CidrList {
@@ -15985,6 +16011,8 @@ pub struct UpdateClusterRequest {
     pub shrink_after_ns: ::core::option::Option<u64>,
     #[prost(message, optional, tag = "670")]
     pub metrics_allow: ::core::option::Option<CidrList>,
+    #[prost(message, optional, tag = "1230")]
+    pub task_ports_allow: ::core::option::Option<CidrList>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct UpdateClusterResponse {
@@ -15998,6 +16026,9 @@ pub struct UpdateClusterResponse {
     /// Version 0.4 ignores `metrics_allow`, and sends false.
     #[prost(bool, tag = "670")]
     pub limits_metrics: bool,
+    /// Version 0.6 ignores `task_ports_allow`, and sends false.
+    #[prost(bool, tag = "1230")]
+    pub filters_task_ports: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct UpdateFileRequest {

@@ -31,7 +31,7 @@ pub(super) static MESSAGES: &[&[(u32, Rule)]] = &[
     &[(1, Hidden), (2, Shown), (3, Hidden)], // Constraint
     &[(1, Shown), (2, Hidden)], // Attachment
     &[(1, Shown), (2, Hidden), (3, Hidden), (4, Hidden), (5, Labels), (6, Message(27)), (9, Message(31)), (12, Message(36)), (30, Message(41)), (230, Message(156)), (300, Message(30)), (340, Message(99)), (450, Message(35)), (451, Message(35)), (550, Message(28))], // ContainerSpec
-    &[(1, Hidden), (2, Hidden), (3, Hidden), (4, Hidden), (5, Shown), (6, Shown), (190, Hidden), (480, Hidden)], // ContainerSettings
+    &[(1, Hidden), (2, Hidden), (3, Hidden), (4, Hidden), (5, Shown), (6, Shown), (190, Hidden), (480, Hidden), (1230, Shown)], // ContainerSettings
     &[(1, Hidden), (2, Hidden), (3, Hidden), (8, Hidden), (11, Message(29))], // EngineOptions
     &[(1, Shown), (2, Shown), (3, Shown), (4, Shown), (5, Shown), (6, Shown), (7, Shown), (8, Hidden), (9, Hidden), (10, Hidden), (11, Hidden), (20, Shown)], // EngineSettings
     &[(1, Shown), (2, Message(20)), (4, Message(13)), (5, Shown)], // Sidecar

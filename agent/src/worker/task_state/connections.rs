@@ -5,10 +5,12 @@ use std::net::IpAddr;
 use swarmlet_core::model::{Probed, Task, TaskState};
 
 use super::Entry;
+use super::Step;
 use super::follow::address;
 use crate::network::listening::{Listening, Place, Subject};
 use crate::network::reach::Target;
 use crate::network::{OwnTask, chosen_name_servers};
+use crate::packet_filter::ContainerAddress;
 use crate::runtime::Container;
 use crate::worker::LocalClaim;
 
@@ -51,8 +53,7 @@ impl Entry {
             .task
             .as_ref()
             .filter(|task| !task.networks.is_empty())?;
-        let may_start = !self.is_leaving() && !self.status.state.is_terminal();
-        (self.may_run() || may_start || self.step.is_some()).then(|| OwnTask {
+        self.may_have_container().then(|| OwnTask {
             networks: task.networks.clone(),
             listening: self.listening().to_vec(),
             serving: self.serving().is_some(),
@@ -63,6 +64,32 @@ impl Entry {
                 chosen_name_servers(&container.engine.dns)
             }),
         })
+    }
+
+    /// The task with the address of its container, if it has a container or may get one.
+    pub(in crate::worker) fn container_address(&self) -> Option<(&Task, ContainerAddress)> {
+        let task = self.task.as_ref().filter(|_| self.may_have_container())?;
+        let stored = || {
+            self.status
+                .container
+                .as_ref()
+                .and_then(|status| status.address)
+        };
+        let found = self
+            .container
+            .as_ref()
+            .map_or_else(stored, |container| container.address);
+        let address = match found {
+            _ if self.step == Some(Step::Start) => ContainerAddress::Starting,
+            Some(address) => ContainerAddress::Known(address),
+            None => ContainerAddress::Unknown,
+        };
+        Some((task, address))
+    }
+
+    fn may_have_container(&self) -> bool {
+        let may_start = !self.is_leaving() && !self.status.state.is_terminal();
+        self.may_run() || may_start || self.step.is_some()
     }
 
     /// Returns the container whose open ports are read, if other containers or clients can reach it. `advertise` is

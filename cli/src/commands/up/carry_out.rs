@@ -4,7 +4,6 @@ use std::slice;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use swarmlet_core::model::released_texts::PUBLIC_ADDRESS;
 use swarmlet_core::model::{NodeState, Role};
 use swarmlet_proto::v1;
 use tokio::time::{Instant, sleep};
@@ -122,13 +121,8 @@ impl<'a> Work<'a> {
     async fn run(&mut self, task: &str, done: &str) -> Result<(), Failures<'a>> {
         let host = self.host.host;
         let result = self.host.session.done(task).await;
-        let output = result.map_err(|failure| vec![(host, failure)])?;
+        result.map_err(|failure| vec![(host, failure)])?;
         eprintln!("{host}: {done}");
-        // Other warnings, such as that of two managers, are outdated at the end of the command.
-        let warnings = output.lines().filter_map(|it| it.strip_prefix("WARNING: "));
-        for warning in warnings.filter(|warning| warning.contains(PUBLIC_ADDRESS)) {
-            eprintln!("WARNING: {host}: {warning}");
-        }
         Ok(())
     }
 

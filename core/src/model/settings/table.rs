@@ -80,6 +80,10 @@ settings! {
             only: Some((is_role, "the ARN of an IAM role, such as arn:aws:iam::123456789012:role/NAME")),
             help: "IAM role that the AWS SDKs in the containers use; an empty value removes it",
         }
+        1230 => instance_metadata: bool = (false) {
+            flag: "instance-metadata", compose: "x-instance-metadata", schema: 7,
+            help: "Let the containers connect to the instance metadata service, and so use the IAM role of their host",
+        }
     }
 
     /// Engine options with a single value. Where there is no other default, it is the engine's. An empty text or zero is

@@ -99,8 +99,8 @@ pub enum FindingLevel {
     Ok,
     /// There is nothing to show, but an earlier failure is not known to be over.
     Unclear,
-    /// It needs attention. Trouble of services and volumes is more only if it damages data, because scripts check hosts
-    /// with `doctor`.
+    /// It needs attention. Trouble of services and volumes is more only if it damages data, because `up` and `reboot`
+    /// stop at a problem. An outage makes `doctor` fail too.
     Warning,
     /// It makes `doctor` fail.
     Problem,
@@ -117,6 +117,7 @@ pub fn all(state: &State, now: Timestamp) -> Vec<Finding> {
         found.extend(object.owning(of_service(state, service, now)));
     }
     found.extend(ports::public_metrics(state));
+    found.extend(ports::unprotected(state));
     found.extend(data::find(state, now));
     found.extend(protection::find(state, now));
     found.extend(wal::find(state, now));
@@ -154,6 +155,7 @@ fn of_service(state: &State, service: &Service, now: Timestamp) -> Vec<Finding> 
     found.extend(requests::avoided(state, service));
     found.extend(ports::private(state, service));
     found.extend(ports::bypassing(state, service));
+    found.extend(ports::open_metadata(state, service));
     found.extend(inner_volumes::find(state, service));
     found.extend(data::unchecked_dumps(service));
     found.extend(hosts_of_data::single_host(state, service));

@@ -5,10 +5,13 @@ use std::net::SocketAddr;
 
 use super::FindingLevel::{Problem, Warning};
 use super::{Finding, counted};
-use crate::model::{Node, NodeState, Reach, RuntimeKind, Service, Task, Timestamp, is_public};
+use crate::model::{
+    Node, NodeState, Reach, RuntimeKind, Service, Task, TaskSpec, Timestamp, is_public,
+};
 use crate::private_ports::{self, exposed, open_task_ports};
 use crate::rules::private_ports::{RelayObstacle, inherits_guard, relay_obstacle};
 use crate::state::State;
+use crate::task_ports;
 
 const EXPOSED: &str = "port-exposed";
 
@@ -73,7 +76,8 @@ pub(super) fn private(state: &State, service: &Service) -> Vec<Finding> {
     let is_upgraded = up().all(|node| node.description.schema >= private_ports::SCHEMA);
     let mut findings = Vec::new();
     for task in own() {
-        let Some(node) = node_of(state, task) else {
+        let Some(node) = node_of(state, task).filter(|node| !is_filtered_process(state, node))
+        else {
             continue;
         };
         let host = &node.description;
@@ -144,7 +148,8 @@ pub(super) fn bypassing(state: &State, service: &Service) -> Vec<Finding> {
     let mut by_remedy: BTreeMap<String, Vec<String>> = BTreeMap::new();
     let placed = state
         .tasks_of(&service.id)
-        .filter_map(|task| Some((task, node_of(state, task)?)));
+        .filter_map(|task| Some((task, node_of(state, task)?)))
+        .filter(|(_, node)| !is_filtered_process(state, node));
     for (task, node) in placed {
         for (_, port) in open_task_ports(&targets, task, node) {
             let address = SocketAddr::new(node.description.address, port);
@@ -166,8 +171,13 @@ pub(super) fn bypassing(state: &State, service: &Service) -> Vec<Finding> {
     };
     let finding = |(remedy, mut addresses): (String, Vec<String>)| {
         addresses.sort();
+        let clients = if task_ports::is_enforced(state) {
+            "containers"
+        } else {
+            "clients"
+        };
         let found = format!(
-            "clients can bypass {bypassed} of service {name} at {}",
+            "{clients} can bypass {bypassed} of service {name} at {}",
             addresses.join(", ")
         );
         Warning.of("private", found, &remedy).named(EXPOSED)
@@ -182,20 +192,91 @@ fn way_to_close(state: &State, service: &Service, task: &Task, home: &Node) -> S
         Some(RelayObstacle::ProcessRuntime) => {
             "close the task ports to other clients with a firewall".to_owned()
         }
-        Some(RelayObstacle::OlderVersion) => format!("upgrade all nodes, then {replace}"),
-        Some(RelayObstacle::NoRelay(node)) => format!(
-            "node {} has no container network: fix that, then {replace}",
-            node.description.hostname
-        ),
-        Some(RelayObstacle::ClosedFor(node)) => format!(
-            "open TCP port {} between {} and the other nodes, then {replace}",
-            home.description.relay_port, node.description.hostname
-        ),
+        Some(obstacle) => format!("{}, then {replace}", way_to_relay(obstacle, home)),
         None if service.is_outdated(task) => {
             format!("wait for its update to finish; see `swarmlet service ps {name}`")
         }
         None => replace,
     }
+}
+
+fn way_to_relay(obstacle: RelayObstacle<'_>, home: &Node) -> String {
+    match obstacle {
+        RelayObstacle::ProcessRuntime | RelayObstacle::OlderVersion => {
+            "upgrade all nodes".to_owned()
+        }
+        RelayObstacle::NoRelay(node) => format!(
+            "node {} has no container network: fix that",
+            node.description.hostname
+        ),
+        RelayObstacle::ClosedFor(node) => format!(
+            "open TCP port {} between {} and the other nodes",
+            home.description.relay_port, node.description.hostname
+        ),
+    }
+}
+
+/// Task ports that accept every client, or whose traffic crosses a public network without encryption.
+pub(super) fn unprotected(state: &State) -> Vec<Finding> {
+    let has_task_ports = |node: &&Node| {
+        let mut tasks = state.tasks_on(&node.id);
+        !node.description.address.is_loopback()
+            && tasks.any(|task| task.is_live() && task.has_task_ports())
+    };
+    let serving = Vec::from_iter(state.nodes().filter(has_task_ports));
+    let mut findings = Vec::new();
+    if !serving.is_empty() && !task_ports::is_enforced(state) {
+        let found = "task ports may accept any client, because a node runs version 0.6 or earlier";
+        let finding = Warning.of("task ports", found, "upgrade all nodes");
+        findings.push(finding.named("task-ports-open"));
+    }
+    let is_remote = |node: &&Node| is_public(node.description.address) && state.nodes().count() > 1;
+    for node in serving.into_iter().filter(is_remote) {
+        let remedy = match relay_obstacle(state, node) {
+            None => continue,
+            Some(RelayObstacle::ProcessRuntime) => {
+                "add the host again with a private --advertise-addr".to_owned()
+            }
+            Some(RelayObstacle::ClosedFor(_)) => way_to_relay(RelayObstacle::ClosedFor(node), node),
+            Some(obstacle) => way_to_relay(obstacle, node),
+        };
+        let found = format!(
+            "traffic to the tasks on {} crosses the public network without encryption",
+            node.description.hostname
+        );
+        findings.push(
+            Warning
+                .of("task ports", found, &remedy)
+                .named("unencrypted"),
+        );
+    }
+    findings
+}
+
+/// A service of version 0.6 or earlier on EC2, which has not asked for the role of its hosts.
+pub(super) fn open_metadata(state: &State, service: &Service) -> Option<Finding> {
+    let is_on_instance = |task: &Task| {
+        node_of(state, task).is_some_and(|node| {
+            node.lifecycle.instance.is_some() && node.description.runtime == RuntimeKind::Docker
+        })
+    };
+    let (name, spec) = (&service.spec.name, &service.spec.task);
+    let current = || TaskSpec {
+        defaults: TaskSpec::CLOSED_METADATA,
+        ..TaskSpec::clone(spec)
+    };
+    let mut tasks = state.tasks_of(&service.id);
+    let is_open = spec.may_reach_metadata()
+        && tasks.any(|task| task.is_live() && is_on_instance(task))
+        && task_ports::is_enforced(state)
+        && !current().may_reach_metadata();
+    is_open.then(|| {
+        let found = format!("service {name} can reach the instance metadata until its tasks are replaced");
+        let remedy = format!(
+            "run `swarmlet service update --force {name}`; if the service needs the role of its host, add --instance-metadata"
+        );
+        Warning.of("metadata", found, &remedy).named("metadata-open")
+    })
 }
 
 /// Clusters of version 0.4 and earlier have no limit on the readers of metrics.
@@ -212,6 +293,11 @@ pub(super) fn public_metrics(state: &State) -> Option<Finding> {
         let remedy = "run `swarmlet cluster update --metrics-allow none`, or name the networks of your monitoring instead of none";
         Warning.of("metrics", found, remedy).named("metrics-public")
     })
+}
+
+/// A process binds its port itself, so the packet filter is all that can protect it.
+fn is_filtered_process(state: &State, node: &Node) -> bool {
+    node.description.runtime == RuntimeKind::Process && task_ports::is_filtered(state, node)
 }
 
 fn node_of<'a>(state: &'a State, task: &Task) -> Option<&'a Node> {

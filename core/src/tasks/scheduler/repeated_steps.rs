@@ -45,6 +45,10 @@ const LISTEN_WITHIN: Duration = Duration::from_secs(60);
 
 /// What becomes of the steps of one service.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[expect(
+    clippy::large_enum_variant,
+    reason = "the value is used at once, and never stored"
+)]
 pub enum NextRepeat {
     /// The leader proposes this.
     Propose(Command),

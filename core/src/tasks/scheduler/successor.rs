@@ -18,6 +18,7 @@ use super::{
 use crate::images::copies_of;
 use crate::model::{Node, NodeId, Task, TaskState};
 use crate::rules::placement;
+use crate::rules::private_ports::{are_closed, relayed_targets};
 use crate::slot_data;
 use crate::state::{Load, State};
 
@@ -193,12 +194,23 @@ pub(super) fn lost_chains(state: &State, task: &Task) -> Option<String> {
         .tasks_in(&task.service, task.slot)
         .find(|old| old.status.state == TaskState::Running)?;
     let node = state.node(old.node.as_ref()?)?;
-    (node.lacks_engine_chains() && fits_in_place_of(state, task, old)).then(|| {
-        format!(
-            "{} has lost Docker's firewall rules: see `swarmlet doctor`",
-            node.description.hostname
-        )
-    })
+    let needs_filter = || {
+        let placed = Task {
+            private_ports: are_closed(state, node, &task.ports),
+            relayed_targets: relayed_targets(state, node, &task.ports),
+            ..task.clone()
+        };
+        placed.has_task_ports()
+    };
+    let failure = if node.lacks_engine_chains() {
+        "has lost Docker's firewall rules"
+    } else if node.lacks_packet_filter() && needs_filter() {
+        "cannot filter its task ports"
+    } else {
+        return None;
+    };
+    let host = &node.description.hostname;
+    fits_in_place_of(state, task, old).then(|| format!("{host} {failure}: see `swarmlet doctor`"))
 }
 
 #[cfg(test)]

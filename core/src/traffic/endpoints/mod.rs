@@ -36,10 +36,11 @@ use swarmlet_primitives::RingStart;
 
 use crate::model::{
     Cidr, LbPolicy, Node, NodeId, NodeState, PortMode, PortOptions, PortSpec, Protocol,
-    ProxyProtocol, Service, ServiceId, Task, TaskId, TaskPort, TaskState, Version,
+    ProxyProtocol, RouteOption, Service, ServiceId, Task, TaskId, TaskPort, TaskState, Version,
 };
 use crate::primary::{self, PrimaryRoute};
 use crate::state::State;
+use crate::task_ports::{self, TaskPortClients};
 
 pub use containers::{NetworkService, NetworkTable, NetworkTask, NetworkTaskState, Relay};
 pub use https::{HttpChallenge, Https, Passwords, Redirect, ServerCertificate};
@@ -76,6 +77,8 @@ pub struct Table {
     pub metrics_readers: Option<Vec<Cidr>>,
     /// The nodes that are not down, by identifier. Empty from managers before version 0.6.
     pub balancing_nodes: Vec<NodeId>,
+    /// Who may connect to task ports.
+    pub task_port_clients: TaskPortClients,
 }
 
 impl Table {
@@ -152,7 +155,8 @@ pub struct Endpoint {
     /// The container's own address and port, if it has them. Its own node uses this address, because the engine's
     /// port proxy accepts connections even if nothing listens behind it.
     pub local: Option<SocketAddr>,
-    /// Whether nothing listens at `address`: other nodes reach a [private port](crate::private_ports) through the relays.
+    /// Whether other nodes connect through the relays: nothing listens at `address` for a
+    /// [private port](crate::private_ports), or the way to it is public.
     pub is_private: bool,
     /// Its share of connections, relative to the other endpoints.
     pub weight: u32,
@@ -187,6 +191,7 @@ pub fn derive(state: &State) -> Table {
         .collect();
     listeners.sort_by(|one, other| (one.listen, &one.service).cmp(&(other.listen, &other.service)));
     https::share_proxies(&mut listeners);
+    encrypt_public_ways(state, &mut listeners);
     let splits = split::derive(state);
     Table {
         version: state.version(),
@@ -198,11 +203,22 @@ pub fn derive(state: &State) -> Table {
         splits,
         kernel_key: None,
         metrics_readers: metrics_readers(state),
+        task_port_clients: task_ports::clients(state),
         balancing_nodes: state
             .nodes()
             .filter(|node| node.status.state != NodeState::Down)
             .map(|node| node.id.clone())
             .collect(),
+    }
+}
+
+fn encrypt_public_ways(state: &State, listeners: &mut [Listener]) {
+    let behind_relay = task_ports::behind_relay(state);
+    let relayed = listeners.iter_mut().filter(|listener| {
+        listener.listen.protocol == Protocol::Tcp && !listener.options.has(RouteOption::TASK_PORT)
+    });
+    for endpoint in relayed.flat_map(|listener| &mut listener.endpoints) {
+        endpoint.is_private |= behind_relay.contains(&endpoint.node);
     }
 }
 

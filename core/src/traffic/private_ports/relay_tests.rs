@@ -99,7 +99,7 @@ fn bypass_remedy(world: &World) -> Option<String> {
     let mut found = findings::all(&world.state, world.now).into_iter();
     Some(
         found
-            .find(|finding| finding.text.starts_with("clients can bypass"))?
+            .find(|finding| finding.text.contains(" can bypass "))?
             .remedy,
     )
 }
@@ -150,7 +150,8 @@ fn a_task_keeps_its_port_unless_every_node_reaches_its_relay_and_doctor_says_why
         ),
         (
             |world| describe(world, 1, |node| node.runtime = RuntimeKind::Process),
-            "with a firewall",
+            // The packet filter protects the port of a process.
+            "",
         ),
         (close_relay, "open TCP port 2374"),
         (
@@ -160,7 +161,9 @@ fn a_task_keeps_its_port_unless_every_node_reaches_its_relay_and_doctor_says_why
     ] {
         let mut world = started(&["443 tls"], obstacle);
         assert!(!is_relayed(&world), "{remedy}");
-        assert!(bypass_remedy(&world).unwrap().contains(remedy), "{remedy}");
+        let found = bypass_remedy(&world).unwrap_or_default();
+        assert!(found.contains(remedy), "{remedy}");
+        assert_eq!(found.is_empty(), remedy.is_empty(), "{found}");
         let before = world.members();
         describe(&mut world, 2, |_| {});
         world.settle();

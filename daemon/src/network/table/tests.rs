@@ -80,6 +80,7 @@ fn networks(tasks: Vec<NetworkTask>, own: Vec<(TaskId, OwnTask)>) -> NodeNetwork
         kernel_key: None,
         metrics_readers: None,
         balancing_nodes: Vec::new(),
+        task_port_clients: swarmlet_core::task_ports::TaskPortClients::default(),
         relays: vec![relay(1, "10.0.0.1:2374"), relay(2, "10.0.0.2:2374")],
         networks: vec![NetworkTable {
             id: network(),

@@ -404,6 +404,7 @@ fn cluster_spec() -> impl Strategy<Value = ClusterSpec> {
                 aws: seats.1,
                 scale_hosts: seats.2,
                 shrink_after: seats.3,
+                task_ports_allow: vec![address_pool; task_history_limit as usize % 2],
                 metrics_allow: seats
                     .3
                     .map(|_| vec![address_pool; task_history_limit as usize % 3]),
@@ -608,6 +609,14 @@ pub(crate) fn table() -> impl Strategy<Value = Table> {
                 metrics_readers,
                 balancing_nodes,
             )| Table {
+                task_port_clients: swarmlet_core::task_ports::TaskPortClients {
+                    nodes: relays
+                        .iter()
+                        .map(|relay| (relay.node.clone(), relay.address.ip()))
+                        .collect(),
+                    networks: metrics_readers.clone().unwrap_or_default(),
+                    is_enforced: kernel_key.is_some(),
+                },
                 balancing_nodes,
                 metrics_readers,
                 zones,
