@@ -5,8 +5,7 @@ pub(crate) mod restart;
 use std::net::{IpAddr, SocketAddr, UdpSocket};
 
 use anyhow::{Context, Result, bail};
-use swarmlet_core::model::released_texts::PUBLIC_ADDRESS;
-use swarmlet_core::model::{Cidr, is_public};
+use swarmlet_core::model::Cidr;
 
 pub use crate::interfaces::is_own;
 use crate::interfaces::{self, Local};
@@ -55,11 +54,6 @@ pub(crate) fn check_listens(listen: IpAddr, advertised: IpAddr) -> Result<()> {
     Ok(())
 }
 
-/// The risk of advertising an address, and the remedy, if the address is public.
-pub fn exposure(address: IpAddr) -> Option<(String, String)> {
-    is_public(address).then(|| warning(address, &interfaces::all()))
-}
-
 /// The address for `INTERFACE[:PORT]` or `CIDR[:PORT]`.
 fn named(requested: &str, default_port: u16, host: &[Local]) -> Result<SocketAddr> {
     let split = requested.rsplit_once(':');
@@ -80,34 +74,6 @@ fn named(requested: &str, default_port: u16, host: &[Local]) -> Result<SocketAdd
         );
     }
     Ok(SocketAddr::new(choose(found)?, port))
-}
-
-fn warning(public: IpAddr, host: &[Local]) -> (String, String) {
-    let risk = format!(
-        "{public} {PUBLIC_ADDRESS}: traffic to tasks crosses the public network unencrypted, and anyone can reach the \
-         task ports"
-    );
-    let uplink = host.iter().find(|local| local.address() == public);
-    let is_on_uplink = |local: &Local| uplink.is_some_and(|it| it.interface == local.interface);
-    // A private address on the public interface may serve only the provider, as at DigitalOcean.
-    let private = host
-        .iter()
-        .filter(|local| !local.is_internal() && !is_public(local.address()))
-        .min_by_key(|local| is_on_uplink(local));
-    let firewall = "close the task ports and the health page with a firewall outside the host";
-    let Some(private) = private else {
-        return (risk, firewall.to_owned());
-    };
-    let (address, interface) = (private.address(), &private.interface);
-    let value = match is_on_uplink(private) {
-        true => private.network.to_string(),
-        false => interface.clone(),
-    };
-    let remedy = format!(
-        "to use the private address {address} on {interface}, remove the host from the cluster and add it with \
-         --advertise-addr {value}; or {firewall}"
-    );
-    (risk, remedy)
 }
 
 /// The source address of packets to `remote`. Nothing is sent to find it.
@@ -170,12 +136,6 @@ mod tests {
             let found = found.map_or_else(|error| error.to_string(), |it| it.to_string());
             assert!(found.contains(expected), "{requested}: {found}");
         }
-    }
-
-    #[test]
-    fn the_warning_names_the_private_address_of_another_interface() {
-        let (_, remedy) = warning([203, 0, 113, 7].into(), &interfaces::parse(DROPLET));
-        assert!(remedy.contains("--advertise-addr eth1;"), "{remedy}");
     }
 
     #[test]

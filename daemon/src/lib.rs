@@ -48,7 +48,7 @@ pub mod supervisor;
 mod sysctl;
 mod view;
 
-pub use advertise::{advertise, exposure, is_own};
+pub use advertise::{advertise, is_own};
 pub use daemon::{ACTIVE, Mode};
 pub use failure::DaemonFailure;
 pub use kernel_path::has_kernel_path;

@@ -35,6 +35,8 @@ pub(super) async fn show(
 pub(super) struct PlannedStack {
     pub(super) name: String,
     pub(super) is_preview: bool,
+    /// Only the build can tell whether its image changes.
+    pub(super) builds: bool,
     /// The change of its expiry.
     pub(super) step: Option<v1::PlanStep>,
 }
@@ -64,7 +66,13 @@ pub(super) async fn show_stack(
     );
     let mut plan = call(client.control().plan(request)).await?;
     plan.warnings.retain(|text| !told.contains(text));
+    let builds = stack.as_ref().is_some_and(|stack| stack.builds);
     plan.steps.splice(..0, stack.and_then(|stack| stack.step));
+    if builds && plan.steps.is_empty() {
+        warn(&plan.warnings);
+        eprintln!("Nothing else would change.");
+        return Ok(ExitCode::from(CHANGES));
+    }
     report(plan, flags)
 }
 

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use anyhow::{Result, anyhow, bail};
 use swarmlet_core::model::{Availability, ClusterSpec};
+use swarmlet_daemon::is_own;
 use swarmlet_daemon::resolve::check as check_address;
-use swarmlet_daemon::{exposure, is_own};
 use swarmlet_proto::v1;
 use tokio::time::{Instant, sleep};
 
@@ -95,7 +95,7 @@ fn blame_docker_swarm(error: anyhow::Error, flags: &DaemonFlags) -> anyhow::Erro
 }
 
 /// Warns about an --advertise-addr that is not an address of this machine. Otherwise a typing error
-/// would only show on the other nodes, as an unreachable host. Also warns about a public address.
+/// would only show on the other nodes, as an unreachable host.
 fn warn_of_address(address: &str) {
     let Ok(address) = address.parse::<SocketAddr>() else {
         return;
@@ -107,9 +107,6 @@ fn warn_of_address(address: &str) {
              again with the correct --advertise-addr. On the only manager, that command deletes the cluster.",
             address.ip()
         );
-    }
-    if let Some((risk, remedy)) = exposure(address.ip()) {
-        eprintln!("WARNING: {risk}; {remedy}");
     }
 }
 

@@ -19,6 +19,7 @@ mod disks;
 mod docker_tools;
 mod engine_settings;
 mod engines;
+mod exposure;
 mod facts;
 mod faults;
 mod from_source;

@@ -214,9 +214,9 @@ pub(super) fn host_role(node: &Node, host: &Outcome, container: &Outcome) -> Opt
             &[node],
             "containers can use the IAM role of their host",
             Advice::new(
-                "the instance metadata service needs no token, or its hop limit is above 1",
+                "a node runs version 0.6 or earlier, or this host cannot set rules of nftables",
                 format!(
-                    "run `aws ec2 modify-instance-metadata-options --instance-id {instance} --http-tokens required \
+                    "run `swarmlet doctor`; or run `aws ec2 modify-instance-metadata-options --instance-id {instance} --http-tokens required \
                      --http-put-response-hop-limit 1`, and change the launch template as well"
                 ),
             ),

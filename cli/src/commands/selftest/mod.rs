@@ -233,11 +233,7 @@ impl Run<'_> {
         eprintln!("Sending payloads between the hosts.");
         let paths = paths::collect(stack, &tested, &broken, checks).await;
         checks.extend(diagnosis::judge(&paths, self.public_udp().await?));
-        checks.extend(
-            tested
-                .iter()
-                .map(|site| outside::exposure(&site.node, &paths)),
-        );
+        checks.extend(outside::exposure(stack, nodes, &tested).await?);
         if paths.iter().all(|path| path.from.id == path.to.id) && broken.is_empty() {
             checks.extend(
                 [Subject::Ports, Subject::Mtu, Subject::Forwarding]

@@ -1,17 +1,20 @@
-//! Checks the cluster from outside: this computer as a client, public addresses, and the bucket of backups.
+//! Checks the cluster from outside: this computer as a client, the task ports, and the bucket of backups.
 
 use std::collections::BTreeSet;
 
 use anyhow::Result;
 use futures_util::future::join_all;
+use futures_util::{StreamExt, stream};
 use swarmlet_core::model::{Location, Node, Task, is_public};
+use swarmlet_core::task_ports::FILTER_SCHEMA;
 use swarmlet_proto::v1;
 use tokio::net::{TcpStream, lookup_host};
 
-use super::paths::{PathEvidence, Trial};
-use super::protocol::{CONNECT_TIMEOUT, ECHO, greet, within};
+use super::probe;
+use super::protocol::{CONNECT_TIMEOUT, ECHO, Measurement, Step, greet, within};
 use super::report::{Advice, Check, Status, Subject};
-use super::site::Site;
+use super::site::{PARALLEL_HOSTS, Site, no_probe};
+use super::stack::Stack;
 use crate::client::{Client, call};
 
 /// How many hosts this computer asks.
@@ -96,46 +99,64 @@ async fn ask(host: &str, port: u16, token: &str, tasks: &[Task]) -> Check {
     Subject::ThisComputer.failed(&[], found, Advice::unexplained())
 }
 
-/// Warns of a node whose tasks listen on a public address, unless the other hosts have found these ports closed.
-pub(super) fn exposure(node: &Node, paths: &[PathEvidence<'_>]) -> Check {
-    let facts = &node.description;
-    if !is_public(facts.address) {
-        return Subject::Exposure.passed(&[node], "the host advertises a private address");
+/// Tries the packet filter of each host, as a client outside the cluster.
+pub(super) async fn exposure(
+    stack: &Stack<'_>,
+    nodes: &[Node],
+    tested: &[Site],
+) -> Result<Vec<Check>> {
+    let is_older = |node: &Node| node.description.schema < FILTER_SCHEMA && node.is_ready();
+    if nodes.iter().any(is_older) {
+        let found = "task ports are filtered once no node runs version 0.6 or earlier";
+        return Ok(vec![Subject::Exposure.skipped(
+            &[],
+            found,
+            "upgrade all nodes",
+        )]);
     }
-    let to_node = paths.iter().filter(|path| path.to.id == node.id);
-    if to_node.filter_map(|path| path.works(Trial::TaskPort)).max() == Some(false) {
-        return Subject::Exposure.passed(&[node], "the task ports are closed");
+    let (_, cluster) = stack.client.cluster().await?;
+    if cluster
+        .task_ports_allow
+        .iter()
+        .any(|network| network.prefix() == 0)
+    {
+        let remedy = "run `swarmlet cluster update --task-ports-allow none`";
+        return Ok(vec![Subject::Exposure.skipped(
+            &[],
+            "the cluster opens its task ports to all clients",
+            remedy,
+        )]);
     }
-    let (first, last) = facts.task_ports;
-    let advice = Advice::new(
-        format!(
-            "{} advertises a public address, and Docker's rules come before those of ufw and firewalld",
-            facts.hostname
-        ),
-        format!(
-            "close TCP and UDP {first}-{last} to the internet in your provider's firewall, or join the host again with a private --advertise-addr"
-        ),
-    );
-    Subject::Exposure.warning(
-        &[node],
-        format!(
-            "the task ports are on the public address {}, and are not encrypted",
-            facts.address
-        ),
-        advice,
-    )
+    let trials = tested.iter().map(|site| async move {
+        let (own, Some(port)) = (&[&site.node], site.task_port()) else {
+            return Subject::Exposure.skipped(&[&site.node], "the server has no task port", "");
+        };
+        match probe::one(stack, &site.client, Step::ConnectAsStranger(port.port())).await {
+            Ok(Ok(Measurement::IsDropped(true))) => Subject::Exposure.passed(own, "task ports accept only the cluster"),
+            Ok(Ok(_)) => {
+                let advice = Advice::new(
+                    "the daemon cannot set rules of nftables, or another program keeps removing them",
+                    format!("on {}, run `swarmlet doctor`", site.node.description.hostname),
+                );
+                Subject::Exposure.failed(own, "any client can connect to the task ports", advice)
+            }
+            Ok(Err(fault)) => Subject::Exposure.failed(own, fault.text, Advice::unexplained()),
+            Err(error) => no_probe(stack, &site.node, &error).await,
+        }
+    });
+    Ok(stream::iter(trials)
+        .buffered(PARALLEL_HOSTS)
+        .collect()
+        .await)
 }
 
-/// A provider may map a public address to the private one, as EC2 does. Only a client outside can see that.
+/// A client outside may have the address of a node, behind the same NAT. Only that client can see it.
 pub(super) async fn reached_task_port(
     names: &[String],
     tested: &[Site],
     token: &str,
 ) -> Option<Check> {
-    let sites = tested
-        .iter()
-        .filter(|site| !is_public(site.node.description.address))
-        .take(MAX_ENTRY_POINTS);
+    let sites = tested.iter().take(MAX_ENTRY_POINTS);
     let attempts = sites.flat_map(|site| {
         names
             .iter()
@@ -157,9 +178,9 @@ pub(super) async fn reached_task_port(
     let (node, name) = join_all(attempts).await.into_iter().flatten().next()?;
     let (first, last) = node.description.task_ports;
     let advice = Advice::new(
-        "the provider maps this address to the private one, and its firewall lets the task ports pass",
+        "this computer is a node, shares its public address with one, or is in a network of --task-ports-allow",
         format!(
-            "allow TCP and UDP {first}-{last} only between the hosts, in your provider's firewall"
+            "unless this is intended, allow TCP and UDP {first}-{last} only between the hosts, in your provider's firewall"
         ),
     );
     Some(Subject::Exposure.warning(

@@ -56,6 +56,8 @@ pub(crate) enum Step {
     /// Finds which of these ports no program of the host uses.
     FreePorts(Vec<u16>),
     Connect(SocketAddr),
+    /// Connects to a task port of the probe's host as a client outside the cluster.
+    ConnectAsStranger(u16),
     /// Exchanges messages of growing size with a health page. This needs no container on the other host.
     LargePackets(SocketAddr),
     Resolve(String),
@@ -106,6 +108,7 @@ pub(crate) enum Measurement {
     Digest(String),
     /// Whether the host's IAM role is available; `None` outside EC2.
     Role(Option<bool>),
+    IsDropped(bool),
     Count(u64),
 }
 

@@ -344,28 +344,6 @@ fn a_load_without_requests_is_no_pass() {
 }
 
 #[test]
-fn open_task_ports_on_a_public_address_warn() {
-    let (one, mut two) = (node(1), node(2));
-    assert_eq!(outside::exposure(&two, &[]).status, Status::Passed);
-    two.description.address = [203, 0, 113, 2].into();
-    let status = |outcome| {
-        outside::exposure(
-            &two,
-            &[PathEvidence {
-                from: &one,
-                to: &two,
-                outcomes: [(TaskPort, outcome)].into(),
-            }],
-        )
-        .status
-    };
-    assert_eq!(
-        [status(Ok(Measurement::Done)), status(timeout(0))],
-        [Status::Warning, Status::Passed]
-    );
-}
-
-#[test]
 fn the_report_joins_passes_lists_what_was_not_tested_and_hides_addresses_in_json() {
     let nodes = [node(1), node(10)];
     let [one, ten] = [&nodes[0], &nodes[1]];

@@ -138,7 +138,7 @@ fn containers(instance: &str, hop_limit: Option<u8>) -> Finding {
     Finding::warning(
         SUBJECT,
         format!(
-            "{cause}: any container can use the IAM role of this host, and impersonate the host"
+            "{cause}: containers other than tasks can use the IAM role of this host, and impersonate the host"
         ),
         format!(
             "aws ec2 modify-instance-metadata-options --instance-id {instance} --http-tokens required \

@@ -16,10 +16,11 @@ mod node;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::process::ExitCode;
+use std::time::Duration;
 
 use anyhow::Result;
 use swarmlet_daemon::earlier_node::{self, Search};
-use swarmlet_daemon::{DaemonFailure, Layout, NodeRecord, Settings, advertise, exposure};
+use swarmlet_daemon::{DaemonFailure, Layout, NodeRecord, Settings, advertise};
 
 use crate::args::host::DoctorArgs;
 use crate::output::finding::{Finding, Level, report};
@@ -76,7 +77,8 @@ pub(crate) async fn run(args: DoctorArgs, socket: &Path) -> Result<ExitCode> {
         layout,
         advertise: args.advertise_addr.unwrap_or_default(),
     };
-    let (earlier, engine) = tokio::join!(earlier_nodes(&case), engine::look(&case));
+    let (earlier, engine, task_ports) =
+        tokio::join!(earlier_nodes(&case), engine::look(&case), task_ports(&case));
     let mut findings = host::look(&case, answer.is_some());
     if earlier.is_some() || case.layout.load().is_err() {
         // The old balancer has this port, and stopping only that process would leave the containers running.
@@ -87,6 +89,7 @@ pub(crate) async fn run(args: DoctorArgs, socket: &Path) -> Result<ExitCode> {
         findings.extend(address(&case));
     }
     findings.extend(engine);
+    findings.extend(task_ports);
     let (instance, backups) = tokio::join!(aws::look(&case), aws::backups(&case, socket));
     findings.extend(instance.into_iter().chain(backups.unwrap_or_default()));
     findings.extend(match answer {
@@ -119,15 +122,30 @@ async fn earlier_nodes(case: &Case) -> Option<Finding> {
     (!found.is_empty()).then(|| Finding::problem("earlier node", found.problem(), remedy))
 }
 
-/// Checks the address of the command line, or else that of the node.
+/// Checks the address of the command line.
 fn address(case: &Case) -> Option<Finding> {
-    let own = match case.advertise.as_str() {
-        "" => Ok(case.record.as_ref()?.advertise),
-        requested => advertise(requested, case.settings.stored.listen, None),
-    };
+    let requested = Some(case.advertise.as_str()).filter(|text| !text.is_empty())?;
+    let error = advertise(requested, case.settings.stored.listen, None).err()?;
     let remedy = "specify an interface or a network that matches exactly one address of this host";
-    match own {
-        Ok(own) => exposure(own.ip()).map(|(risk, cure)| Finding::warning("address", risk, cure)),
-        Err(error) => Some(Finding::problem("address", format!("{error:#}"), remedy)),
+    Some(Finding::problem("address", format!("{error:#}"), remedy))
+}
+
+/// Tries a task port as a client outside the cluster.
+async fn task_ports(case: &Case) -> Option<Finding> {
+    /// The daemon restores lost rules within this time.
+    const RESTORE_TIME: Duration = Duration::from_secs(2);
+    let (dir, own) = (case.layout.agent(), case.record.as_ref()?.advertise.ip());
+    let mut tried = swarmlet_agent::try_task_port(&dir, own).await?;
+    if !tried.1 {
+        tokio::time::sleep(RESTORE_TIME).await;
+        tried = swarmlet_agent::try_task_port(&dir, own).await?;
     }
+    Some(match tried {
+        (_, true) => Finding::ok("task ports", "closed to clients outside the cluster"),
+        (port, false) => Finding::problem(
+            "task ports",
+            format!("any client can connect to task port {port}"),
+            "make sure that the daemon runs and can set rules of nftables, and check --task-ports-allow in `swarmlet cluster inspect`",
+        ),
+    })
 }

@@ -78,6 +78,9 @@ impl Prober {
                     .map(|()| Measurement::Done)?
             }
             Step::Load(server, limit) => self.load(server, *limit).await?,
+            Step::ConnectAsStranger(port) => {
+                Measurement::IsDropped(swarmlet_agent::drops_other_clients(*port).await?)
+            }
             Step::Secret => Measurement::Digest(digest(self.token.as_bytes())),
             Step::WriteVolume => {
                 let payload = random_bytes(VOLUME_BYTES)?;

@@ -158,6 +158,7 @@ services:
     x-check-start-period: 6s
     x-unhealthy-action: eject
     x-aws-role: arn:aws:iam::123456789012:role/web
+    x-instance-metadata: true
     x-lb-policy: least-conn
     x-lb-prefer-local: true
     x-lb-prefer-zone: true

@@ -5,7 +5,7 @@ use std::fs;
 use std::time::Duration;
 
 use swarmlet_aws_fake::Role;
-use swarmlet_integration_tests::{Image, wait_until};
+use swarmlet_integration_tests::{CLIENT, Image, wait_until};
 
 use super::fleet::{Fleet, HERE, check_failed};
 use crate::cluster::{Cluster, LATER, script};
@@ -109,11 +109,19 @@ fn deployed() -> Fleet {
         );
     }
     fleet.start(&[(WORKER, 'a')]);
+    // Tasks cannot reach the fake's own port, which is also that of the metadata service.
+    let (_, port) = fleet.aws.url().rsplit_once(':').unwrap();
+    let second_port = format!(
+        "add table ip fake; add chain ip fake api {{ type nat hook prerouting priority -100; }}; \
+         add rule ip fake api tcp dport 4566 redirect to :{port}"
+    );
+    let added = fleet.cluster.hosts.client().run("nft", &[&second_port]);
+    added.unwrap().success().unwrap();
     let file = fleet.host(0).data_directory().join("compose.yaml");
     fs::write(
         &file,
         FILE.replace("HERE", HERE)
-            .replace("\"ENDPOINT\"", &format!("{:?}", fleet.aws.url()))
+            .replace("\"ENDPOINT\"", &format!("\"http://{CLIENT}:4566\""))
             .replace("ROLE", ROLE),
     )
     .unwrap();

@@ -34,7 +34,7 @@ fn only_listed_roles_join_and_each_instance_once() {
     account().misconfigured = true;
     let findings = fleet.run(0, "doctor").stdout;
     for warning in [
-        "hop limit is 2: any container",
+        "hop limit is 2: containers other than tasks",
         "health check type ELB",
         "no lifecycle hook swarmlet",
     ] {

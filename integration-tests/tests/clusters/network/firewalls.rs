@@ -36,6 +36,7 @@ fn containers_reach_each_other_behind_ufw_and_firewalld() {
     firewalld.done("firewall-cmd --reload").unwrap();
 
     only_allowed_ports_are_open(&cluster).unwrap();
+    crate::exposure::task_ports_are_closed(&cluster, "after reloads of the firewalls").unwrap();
     the_source_is_the_client(&cluster).unwrap();
     tasks_reach_each_other(&cluster).unwrap();
     networks_are_separate(&cluster, "proxy").unwrap();

@@ -132,6 +132,7 @@ pub(super) fn from_format_7(cluster: &Cluster, old: &Path, new: &Path) -> Result
     run(first, old, &deploy)?;
     from_format_6(cluster, old, new)?;
     assert!(!run(first, new, &deploy)?.contains("updated"));
+    crate::exposure::task_ports_are_closed(cluster, "after the upgrade")?;
     run(first, new, "stack rm --yes --volumes pr")?;
     assert!(!run(first, new, "volume ls --copies")?.contains("pr_data"));
     Ok(())
