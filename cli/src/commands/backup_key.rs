@@ -1,6 +1,6 @@
 //! The key that opens the backups of a cluster.
 
-use std::io::{self, Write};
+use std::io::{self, IsTerminal, Write};
 use std::time::Duration;
 
 use anyhow::{Context, Result};
@@ -80,6 +80,20 @@ pub(super) async fn fetch(client: &Client) -> Result<Key> {
 /// Tells the user the key, unless a user has seen it before. Every command that writes or schedules backups ends with
 /// this. A failure is only a warning, because the command has done its work.
 pub(crate) async fn tell_once(client: &Client) {
+    // Some CI systems give their jobs a terminal, and log it.
+    if !io::stderr().is_terminal() || std::env::var_os("CI").is_some() {
+        let found = client.cluster().await;
+        if found
+            .ok()
+            .is_none_or(|(cluster, _)| cluster.is_backup_key_unsaved)
+        {
+            crate::message::lines(
+                "A new host cannot restore a backup without the backup key: run `swarmlet cluster backup-key`, and keep \
+                 the key outside the cluster.",
+            );
+        }
+        return;
+    }
     let request = v1::ShowBackupKeyRequest {
         only_first: true,
         is_for_program: false,

@@ -79,7 +79,7 @@ fn the_same_cluster_returns_to_a_backup_through_a_follower_and_can_undo_that() {
     let first = ok(&format!("cluster backup {file}"));
     let key = ok("cluster backup-key").stdout;
     assert!(key.starts_with("AGE-SECRET-KEY-1"));
-    assert!(first.stderr.contains(key.trim()), "{first:?}");
+    assert!(first.stderr.contains("cluster backup-key"), "{first:?}");
     let second = cluster.ok(0, &["cluster", "backup", &file]);
     assert_eq!(second.stderr, "", "the key is told once");
     assert!(!ok("cluster inspect").stdout.contains("AGE-"));

@@ -89,9 +89,10 @@ fn sets_expire_only_after_a_success_and_failures_are_shown() {
     aws.account().denied.clear();
 
     let update = words("cluster update --backup-to s3://shop/prod --backup-keep 2");
-    assert!(cluster.ok(0, &update).stderr.contains("AGE-SECRET-KEY-"));
+    assert!(cluster.ok(0, &update).stderr.contains("cluster backup-key"));
+    cluster.typed("cluster backup-key");
     wait_for_good_set(&cluster, 0);
-    assert!(!cluster.ok(0, &update).stderr.contains("AGE-SECRET-KEY-"));
+    assert!(!cluster.ok(0, &update).stderr.contains("cluster backup-key"));
     let first = aws.account().bucket("shop").objects.clone();
     let (name, sealed) = first.first_key_value().unwrap();
     assert!(

@@ -23,6 +23,7 @@ pub(super) fn shown(state: &State) -> Result<v1::InspectClusterResponse, Status>
         spec: Some((&cluster.spec).into()),
         root: cluster.root_ca.certificate.clone(),
         is_drill: cluster.is_drill,
+        is_backup_key_unsaved: !cluster.is_backup_key_shown,
     })
 }
 

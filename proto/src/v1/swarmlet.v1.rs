@@ -15983,6 +15983,9 @@ pub struct InspectClusterResponse {
     pub root: ::prost::alloc::vec::Vec<u8>,
     #[prost(bool, tag = "1180")]
     pub is_drill: bool,
+    /// No user has asked for the backup key yet.
+    #[prost(bool, tag = "1230")]
+    pub is_backup_key_unsaved: bool,
 }
 /// Absent settings stay as they are.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -93,7 +93,7 @@ pub(super) static MESSAGES: &[&[(u32, Rule)]] = &[
     &[(1, Shown), (2, Shown), (3, Shown)], // Applied
     &[(1, Shown), (2, Shown), (3, Shown), (4, Shown), (5, Shown), (6, Shown), (7, Shown), (8, Shown), (9, Shown), (40, Message(88)), (490, Shown), (491, Shown)], // InfoResponse
     &[(1, Shown), (2, Shown), (3, Hidden)], // RaftInfo
-    &[(1, Shown), (2, Shown), (3, Shown), (4, Message(90)), (5, Shown), (1180, Shown)], // InspectClusterResponse
+    &[(1, Shown), (2, Shown), (3, Shown), (4, Message(90)), (5, Shown), (1180, Shown), (1230, Shown)], // InspectClusterResponse
     &[(1, Shown), (2, Shown), (3, Shown), (400, Shown), (480, Shown), (481, Shown), (670, Message(91)), (800, Shown), (801, Message(92))], // ClusterSpec
     &[(1, Shown)], // CidrList
     &[(1, Shown), (2, Shown), (3, Shown), (4, Shown)], // AwsTrust

@@ -29,6 +29,19 @@ pub(super) fn find(state: &State, now: Timestamp) -> Vec<Finding> {
             .posted("backup-unprotected", &data.name, Some(now))
             .about(object)
     }));
+    // A cluster that hosts join by their roles has its key in Parameter Store.
+    if state
+        .cluster()
+        .is_some_and(|cluster| !cluster.is_backup_key_shown && cluster.spec.aws.is_none())
+    {
+        let text = "nobody has asked for the backup key, and a new host cannot restore a backup without it";
+        let remedy = "run `swarmlet cluster backup-key`, and keep the key outside the cluster";
+        found.push(
+            Warning
+                .of(BACKUPS, text, remedy)
+                .named("backup-key-unsaved"),
+        );
+    }
     for name in planned(state).into_keys() {
         let tests = schedule.test_restores.iter();
         let own = tests.filter(|test| test.volume == name).filter_map(of_test);

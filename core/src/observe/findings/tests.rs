@@ -262,6 +262,8 @@ fn backups_that_hang_fail_or_leave_a_volume_out_are_found() {
         ));
     };
     edit(&mut world, BackupSchedule::begin);
+    check(&world, 0, &["Warning: nobody has asked for the backup key"]);
+    world.ok(Command::ShowBackupKey);
     check(&world, 0, &[]);
     let id = crate::testing::service_id(1);
     world.state.service_mut(&id).unwrap().has_default_backups = false;
