@@ -74,7 +74,7 @@ pub(crate) struct VolumeRmArgs {
 /// The flag of the commands that replace or remove tasks.
 #[derive(Debug, Clone, Copy, Args)]
 pub(crate) struct DataLossFlag {
-    /// Continue even if tasks lose the data in their anonymous volumes, or a database gets a second server
+    /// Continue even if tasks lose the data in their anonymous volumes, or a database starts empty or gets a second server
     #[arg(long, help_heading = "Data")]
     pub(crate) allow_data_loss: bool,
 }

@@ -93,13 +93,13 @@ pub(crate) async fn save(file: &str, client: &Client) -> Result<()> {
 }
 
 /// Sends the saved blobs that the cluster lacks, and names the saved images whose names are free. Does nothing for a backup
-/// without images.
+/// without images. Returns why images could not be named, so that the rest of the restore continues.
 ///
 /// # Errors
 /// An error for the user.
-pub(crate) async fn restore(file: &str, client: &Client) -> Result<()> {
+pub(crate) async fn restore(file: &str, client: &Client) -> Result<Vec<String>> {
     if !directory(file).is_dir() {
-        return Ok(());
+        return Ok(Vec::new());
     }
     let _wait = Wait::open("the upload of the backup's images");
     let (folder, channel) = (Folder::new(file, client).await?, client.channel());
@@ -124,17 +124,18 @@ pub(crate) async fn restore(file: &str, client: &Client) -> Result<()> {
     }
     let listed = call(client.images().list_images(v1::ListImagesRequest {})).await?;
     let known = images(&listed)?;
+    let mut failures = Vec::new();
     for image in saved.iter().filter(|image| image.replaced_at.is_none()) {
         let has_name = |it: &StoredImage| it.name == image.name && it.replaced_at.is_none();
         if !known.iter().any(has_name)
             && let Err(error) = blobs::register(&channel, &image.name, &image.content, None).await
         {
-            eprintln!("WARNING: cannot restore image {}: {error}", image.name);
+            failures.push(format!("cannot restore image {}: {error}", image.name));
         }
     }
     let count = counted(sent.blobs.len(), "blob");
     print(&format!("Sent {count} of image data from {shown}.\n"))?;
-    Ok(())
+    Ok(failures)
 }
 
 /// The digests of the blobs next to the file of a backup.

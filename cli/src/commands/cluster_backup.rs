@@ -184,8 +184,9 @@ pub(crate) async fn restore(
     // Tasks need their images at once, but a new host can take them only when it is a manager.
     let is_member = call(client.local().info(v1::InfoRequest {})).await?.state == "active";
     let file = args.location.to_string();
+    let mut lost_images = Vec::new();
     if is_member {
-        backup_images::restore(&file, client).await?;
+        lost_images = backup_images::restore(&file, client).await?;
     }
     let began = swarmlet_proto::clock::now();
     let answer = send(request).await?;
@@ -218,7 +219,8 @@ pub(crate) async fn restore(
     }
     if !is_member {
         let sent = backup_images::restore(&file, client).await;
-        sent.context("the cluster is restored, but not its images; repeat the command")?;
+        lost_images =
+            sent.context("the cluster is restored, but not its images; repeat the command")?;
     }
     backup_images::wait_for_return(client).await?;
     wait_for_volumes(answer.volumes, client).await?;
@@ -227,6 +229,11 @@ pub(crate) async fn restore(
     if answer.host.is_none() {
         guards::wait_for_nodes(v1::GuardScope::default(), &WaitFlags::default(), client).await?;
     }
+    anyhow::ensure!(
+        lost_images.is_empty(),
+        "{}; the rest is restored: build or push these images again",
+        lost_images.join("; ")
+    );
     Ok(())
 }
 

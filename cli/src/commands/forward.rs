@@ -3,7 +3,7 @@
 //! Each accepted connection is one call of `Exec/Run`, so the manager chooses a task each time. `agent/src/forwarder.rs`
 //! is the other end. A half-close is passed on, and every failure becomes a reset.
 
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -121,11 +121,17 @@ impl Link {
 
 async fn accept(listener: TcpListener, link: &Arc<Link>, request: v1::ExecForward) {
     loop {
-        let Ok((local, _)) = listener.accept().await else {
+        let Ok((local, client)) = listener.accept().await else {
             // No file descriptor is free.
             sleep(PAUSE).await;
             continue;
         };
+        if let Some(user) = other_user(client) {
+            eprintln!(
+                "warning: a connection of user {user} was refused: only you and root may use this port"
+            );
+            continue;
+        }
         let (link, request) = (link.clone(), request.clone());
         tokio::spawn(async move {
             // An error of the local socket means that its client has gone.
@@ -136,6 +142,40 @@ async fn accept(listener: TcpListener, link: &Arc<Link>, request: v1::ExecForwar
             }
         });
     }
+}
+
+/// The owner of a client's socket, if that is another user of this computer. The task takes each connection for one from its
+/// localhost, and may ask for no password. Only Linux tells the owner.
+fn other_user(client: SocketAddr) -> Option<u32> {
+    let words = |octets: &[u8]| -> String {
+        let words = octets.as_chunks::<4>().0.iter();
+        words
+            .flat_map(|word| format!("{:08X}", u32::from_ne_bytes(*word)).into_bytes())
+            .map(char::from)
+            .collect()
+    };
+    // A socket of IPv6 can connect to an address of IPv4.
+    let tables = match client.ip().to_canonical() {
+        IpAddr::V4(ip) => vec![
+            ("tcp", words(&ip.octets())),
+            ("tcp6", words(&ip.to_ipv6_mapped().octets())),
+        ],
+        IpAddr::V6(ip) => vec![("tcp6", words(&ip.octets()))],
+    };
+    let allowed = [0, rustix::process::geteuid().as_raw()];
+    tables.into_iter().find_map(|(table, address)| {
+        let (sockets, local) = (
+            std::fs::read_to_string(format!("/proc/net/{table}")).ok()?,
+            format!("{address}:{:04X}", client.port()),
+        );
+        let rows = sockets
+            .lines()
+            .map(|line| Vec::from_iter(line.split_whitespace()));
+        let mut owners = rows
+            .filter(|row| row.get(1) == Some(&local.as_str()))
+            .filter_map(|row| row.get(7)?.parse().ok());
+        owners.find(|user| !allowed.contains(user))
+    })
 }
 
 async fn serve(mut local: TcpStream, link: &Link, request: &v1::ExecForward) -> Result<()> {

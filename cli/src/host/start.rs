@@ -45,7 +45,14 @@ pub(crate) enum Started {
 /// # Errors
 /// The daemon cannot be started, or does not answer.
 pub(crate) async fn ensure(socket: &Path, flags: &DaemonFlags) -> Result<(Client, Started)> {
+    // The unit's daemon would never answer on another socket, such as one of the demo.
+    let is_of_unit = || systemd_has_unit() && super::leave::installed_data_dir(socket).is_some();
     match Client::connect(socket).await {
+        Ok(client) if lacks_settings(flags) && is_of_unit() && is_idle_unit(&client).await => {
+            // `install` starts the daemon before `init` or `join` brings its flags.
+            systemd::run(&["stop", UNIT])
+                .with_context(|| format!("cannot stop {UNIT} for its new settings"))?;
+        }
         Ok(client) => {
             warn_of_settings(flags);
             return Ok((client, Started::Before));
@@ -53,8 +60,7 @@ pub(crate) async fn ensure(socket: &Path, flags: &DaemonFlags) -> Result<(Client
         Err(ClientError::NoDaemon(_)) => {}
         Err(error) => return Err(error.into()),
     }
-    // The unit's daemon would never answer on another socket, such as one of the demo.
-    if systemd_has_unit() && super::leave::installed_data_dir(socket).is_some() {
+    if is_of_unit() {
         // systemd starts the daemon without the flags and the environment of this command.
         for line in settings::keep(&flags.to_environment())? {
             eprintln!("Wrote {line} to {}.", settings::PATH);
@@ -91,6 +97,18 @@ pub(crate) async fn ensure(socket: &Path, flags: &DaemonFlags) -> Result<(Client
 pub(super) fn blame_files(error: anyhow::Error, layout: &Layout) -> anyhow::Error {
     let failure = DaemonFailure::last(layout).filter(|failure| failure.recovery.is_some());
     failure.map_or(error, Into::into)
+}
+
+fn lacks_settings(flags: &DaemonFlags) -> bool {
+    let mut given = flags.command_line_to_environment().into_iter();
+    given.any(|(name, value)| settings::of_daemon(&name) != Some(value))
+}
+
+/// Whether the daemon is that of the unit, and has no node that a restart would disturb.
+async fn is_idle_unit(client: &Client) -> bool {
+    let info = crate::client::call(client.local().info(swarmlet_proto::v1::InfoRequest {})).await;
+    info.is_ok_and(|info| info.state == "inactive")
+        && systemd::run(&["is-active", "--quiet", UNIT]).is_ok()
 }
 
 /// Warns that the flags have no effect: a running daemon keeps its settings and is not restarted

@@ -36,6 +36,7 @@ mod reach;
 mod remote;
 mod rewound;
 mod roles;
+mod safe_defaults;
 mod scheduled;
 mod secrets;
 mod stacks;

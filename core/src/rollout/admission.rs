@@ -54,6 +54,7 @@ pub fn service(
         cpu_limit(state, limit(spec))?;
     }
     super::secret_variables::admit(spec)?;
+    super::secret_variables::admit_commands(before, spec)?;
     crate::aws_roles::admit(state, spec)?;
     crate::guards::admit(state, before, spec)?;
     crate::fall_back::admit(state, before, spec)?;

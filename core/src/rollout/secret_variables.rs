@@ -1,10 +1,23 @@
 //! What the leader checks about [secrets in variables](crate::model::variable()).
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::model::{
     ContainerSpec, HealthTest, InvalidSpec, ServiceSpec, escape_braces, secrets_in,
 };
+
+/// Refuses a new command that asks for one of its container's secrets. The password would be the placeholder's text.
+pub(crate) fn admit_commands(
+    before: Option<&ServiceSpec>,
+    spec: &ServiceSpec,
+) -> Result<(), InvalidSpec> {
+    let known = before.map(in_commands).unwrap_or_default();
+    let mut asked = in_commands(spec).into_iter();
+    match asked.find(|(text, has_secret)| *has_secret && !known.contains_key(text)) {
+        Some((text, _)) => Err(InvalidSpec(text)),
+        None => Ok(()),
+    }
+}
 
 /// Refuses a variable with a secret that its container lacks.
 pub(crate) fn admit(spec: &ServiceSpec) -> Result<(), InvalidSpec> {
@@ -64,7 +77,10 @@ pub fn warnings(spec: &ServiceSpec) -> impl Iterator<Item = String> {
             spec.name
         )
     });
-    variables.chain(in_commands(spec)).chain(in_labels(spec))
+    let commands = in_commands(spec)
+        .into_keys()
+        .map(|text| format!("warning: {text}"));
+    variables.chain(commands).chain(in_labels(spec))
 }
 
 /// The warning for a secret in the words of a command, where it stays text. `place` names them for the user.
@@ -74,6 +90,15 @@ pub fn stays_text(
     words: &[String],
     container: Option<&ContainerSpec>,
 ) -> Option<String> {
+    unexpanded(place, words, container).map(|(text, _)| format!("warning: {text}"))
+}
+
+/// The problem, and whether the container has that secret.
+fn unexpanded(
+    place: &str,
+    words: &[String],
+    container: Option<&ContainerSpec>,
+) -> Option<(String, bool)> {
     let name = asked_secret(&words.join(" "))?;
     let file = container.map(|container| container.secret(&name));
     let path = match file.flatten() {
@@ -85,18 +110,19 @@ pub fn stays_text(
         Some(None) => "give the service this secret, and ",
         _ => "",
     };
-    Some(format!(
-        "warning: {{{{secret {name:?}}}}} in {place} is not expanded, so the program does not get the secret: \
+    let text = format!(
+        "{{{{secret {name:?}}}}} in {place} is not expanded, so the program does not get the secret: \
          {first}let a shell read the file, as in sh -c 'exec PROGRAM \"$(cat {path})\"', with the image's \
          entrypoint before PROGRAM. In a Compose file, write $$ for $"
-    ))
+    );
+    Some((text, file.flatten().is_some()))
 }
 
-fn in_commands(spec: &ServiceSpec) -> BTreeSet<String> {
-    let mut warnings = BTreeSet::new();
+fn in_commands(spec: &ServiceSpec) -> BTreeMap<String, bool> {
+    let mut warnings = BTreeMap::new();
     let mut check = |part: &str, service: &str, words: &[String], container| {
         let place = format!("{part} of service {service}");
-        warnings.extend(stays_text(&place, words, container));
+        warnings.extend(unexpanded(&place, words, container));
     };
     for (name, container) in spec.container_names().zip(&spec.task.containers) {
         let test = match container.health.as_ref().map(|health| &health.test) {
@@ -243,6 +269,19 @@ mod tests {
         spec.labels
             .insert("key".to_owned(), r#"{{secret "db"}}"#.to_owned());
         assert!(warnings(&spec).next().unwrap().contains("in label key"));
+    }
+
+    #[test]
+    fn only_a_new_command_that_asks_for_its_own_secret_is_refused() {
+        let asking = |name: &str| {
+            let mut spec = with("A=1");
+            spec.task.containers[0].args = vec![format!("--pass={{{{secret {name:?}}}}}")];
+            spec
+        };
+        let (own, foreign) = (asking("db"), asking("vault"));
+        let is_admitted = [(None, &own), (Some(&own), &own), (None, &foreign)]
+            .map(|(before, spec)| admit_commands(before, spec).is_ok());
+        assert_eq!(is_admitted, [false, true, true]);
     }
 
     #[test]

@@ -43,6 +43,7 @@ mod primary;
 mod proxy_protocol;
 mod recovery;
 mod routes;
+mod safe_defaults;
 mod second_servers;
 mod selftest;
 mod six_nodes;

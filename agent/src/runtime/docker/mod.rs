@@ -22,6 +22,7 @@ mod events;
 mod exec;
 mod files;
 mod firewall;
+mod host_mounts;
 mod hosts;
 mod identity;
 mod image;

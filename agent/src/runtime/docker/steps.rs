@@ -108,6 +108,9 @@ impl DockerRuntime {
         let task = &*super::drill::confined(scope, task, main).await?;
         self.wait_for_earlier_nodes(scope, task).await?;
         self.wait_for_docker_swarm(scope, task).await?;
+        if self.is_local() {
+            super::host_mounts::check(task)?;
+        }
         self.provide_data(scope, task).await?;
         self.ensure_networks(scope, task).await?;
         network::write_resolver(scope, task)?;

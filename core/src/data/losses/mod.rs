@@ -34,6 +34,7 @@ mod backups;
 mod nodes;
 mod previews;
 mod releases;
+mod renamed_volume;
 mod restores;
 mod stack_removal;
 pub(crate) mod stacks;
@@ -275,6 +276,11 @@ fn put_service(
         if !allows_data_loss {
             let refusal = anonymous_data::admit_with_files(state, service, spec, new_files).err();
             RefusalKind::AnonymousData.refuse(refusal.map(|error| error.to_string()))?;
+            RefusalKind::AnonymousData.refuse(renamed_volume::emptied_database(
+                state,
+                &service.spec,
+                spec,
+            ))?;
         }
         if let Some((loss, advice)) = slot_data::dropped_database(service, spec) {
             RefusalKind::AnonymousData.refuse((!allows_data_loss).then(|| {

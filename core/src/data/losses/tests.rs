@@ -1,5 +1,5 @@
 use super::*;
-use crate::model::{Mount, MountKind, NAMESPACE_LABEL, NodeState};
+use crate::model::{Mount, MountKind, NAMESPACE_LABEL, NodeState, ReportedVolume, VolumeList};
 use crate::testing::{World, node, node_id, spec, volume};
 use crate::{command::Command, findings};
 
@@ -208,6 +208,48 @@ fn a_name_of_two_nodes_is_refused_with_both_identifiers() {
         assert_eq!(
             assess(&world.state, Request::ChangeNodes(&names[1..], action)),
             Ok(Vec::new())
+        );
+    }
+}
+
+#[test]
+fn a_database_does_not_start_empty_because_its_volume_has_another_name() {
+    let server = |image: &str, source: &str| {
+        let mut spec = of_stack("prod", source, DATABASE, "");
+        spec.task.containers[0].image = image.to_owned();
+        spec.task.containers[0].mounts.retain(|_| source != "none");
+        spec
+    };
+    let mut world = World::new(1);
+    world.create(1, server("postgres:16", "data"));
+    world.settle();
+    world.run_all();
+    let copy = ReportedVolume {
+        name: "data".to_owned(),
+        identity: "a".to_owned(),
+        ..ReportedVolume::default()
+    };
+    let list = VolumeList {
+        volumes: vec![copy],
+        ..VolumeList::default()
+    };
+    world.ok(volumes::report(&world.state, &node_id(1), &list).unwrap());
+    for (image, source, allows_data_loss, is_refused) in [
+        ("postgres:16", "dat", false, true),
+        ("postgres:16", "none", false, true),
+        ("postgres:16", "dat", true, false),
+        ("postgres:17", "data-17", false, false),
+        ("postgres:16", "data", false, false),
+    ] {
+        let request = Request::PutService {
+            spec: &server(image, source),
+            new_files: &[],
+            allows_data_loss,
+        };
+        assert_eq!(
+            assess(&world.state, request).is_err(),
+            is_refused,
+            "{image} {source}"
         );
     }
 }

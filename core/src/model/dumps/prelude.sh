@@ -40,8 +40,9 @@ await_server() {
 }
 
 # A dump ends with this comment for each variable with a password, so that a load can tell whether the variable has
-# changed. 16 bits are too few to confirm a guessed password.
+# changed. 16 bits are too few to confirm a guessed password. An image without cksum writes no stamps.
 stamp() {
+    command -v cksum >/dev/null || return 0
     sum=$(printf %s "$2" | cksum)
     echo "-- swarmlet: $1 $((${sum%% *} % 65521))"
 }
@@ -49,6 +50,7 @@ stamp() {
 # Whether variable `$1` with the value `$2` outranks the password of its account. An image reads the variable only once,
 # so one that has not changed since the dump may be stale. For a dump without a stamp, the replaced database decides.
 is_newer() {
+    command -v cksum >/dev/null || stamps=
     case $stamps in
     *"$(stamp "$1" "$2");"*) false ;;
     *" $1 "*) true ;;
