@@ -164,6 +164,7 @@ const PAGES: &[(&str, Example)] = &[
         "docs/reference/commands.md",
         DoesNotRun("is generated: the fast tests compare it with the help, and parse its examples"),
     ),
+    ("docs/reference/limits.md", DoesNotRun("has no examples")),
     (
         "docs/reference/metrics.md",
         DoesNotRun("is generated: `monitoring` compares it with the pages of a cluster"),
