@@ -117,7 +117,7 @@ impl Table {
 }
 
 impl<'a> Transaction<'a> {
-    /// Its first request creates the table if that is missing.
+    /// Starts a batch of changes to `table`, and creates the table if it does not exist.
     fn begin(table: &'a str) -> Self {
         let requests = vec![boundary(BATCH_BEGIN)];
         let mut transaction = Self { table, requests };

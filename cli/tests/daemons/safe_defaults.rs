@@ -1,4 +1,4 @@
-//! What commands refuse, keep or hide, although nobody has asked them to.
+//! What commands refuse, keep or hide by default.
 
 use std::fs;
 use std::path::Path;

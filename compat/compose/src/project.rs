@@ -37,7 +37,7 @@ pub struct Stack {
     pub directory: PathBuf,
     /// The Compose files and the files with their variables, as messages name them.
     pub files: Vec<String>,
-    /// The Compose file and its override file, if nobody has named them.
+    /// The Compose file and its override file, if they were found by their default names.
     pub found_override: Option<[String; 2]>,
     /// The services of the files whose profiles are not active, by their names in the cluster.
     pub inactive: BTreeSet<String>,

@@ -39,7 +39,7 @@ pub struct Source {
     /// The Compose files. Later files change earlier ones. If empty, the files are those that `docker compose` finds:
     /// the list in `COMPOSE_FILE`, or `compose.yaml` and its override file, in the directory or in one above it.
     pub files: Vec<PathBuf>,
-    /// Whether an override file that nobody has named is left out.
+    /// Whether to skip an implicit override file.
     pub skips_override: bool,
     /// The directory of `.env`, to which paths in the files are relative. `None` means that of the first file.
     pub base: Option<PathBuf>,
@@ -61,7 +61,7 @@ pub(crate) struct Files {
     /// The directory to which paths are relative.
     pub(crate) directory: PathBuf,
     pub(crate) variables: Variables,
-    /// Whether nobody has named the files, and the second one is an override file.
+    /// Whether the second file is an implicit override file.
     pub(crate) has_found_override: bool,
 }
 

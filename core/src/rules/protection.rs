@@ -1,4 +1,4 @@
-//! Keeps guards, private ports and TLS through a rollback. A rollback returns to earlier code; nobody has asked for it to
+//! Keeps guards, private ports and TLS through a rollback. A rollback returns to earlier code, and must not
 //! open a port.
 //!
 //! An earlier port takes the protection of each current port that has its clients, or that has replaced it as the way to

@@ -1,4 +1,4 @@
-//! What commands keep, pass on or hide, although nobody has asked them to. These cases need containers.
+//! What commands keep, pass on or hide by default. These cases need containers.
 
 use anyhow::Result;
 use swarmlet_integration_tests::Image;

@@ -1,4 +1,4 @@
-//! An override file that nobody has named. Compose merges it, but it usually holds the settings of a developer.
+//! Confirms an implicit override file. Compose merges it, but it usually holds a developer's settings.
 
 use std::collections::BTreeSet;
 use std::path::Path;

@@ -155,7 +155,7 @@ impl Input {
         Ok(stack)
     }
 
-    /// The stack without an override file that nobody has named; `None` if the other file is incomplete without it.
+    /// The stack without its implicit override file; `None` if the other file is incomplete without it.
     pub(crate) fn without_override(&self, deployed: &Deployed) -> Option<Stack> {
         let source = Source {
             skips_override: true,

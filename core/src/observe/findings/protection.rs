@@ -34,7 +34,7 @@ pub(super) fn find(state: &State, now: Timestamp) -> Vec<Finding> {
         .cluster()
         .is_some_and(|cluster| !cluster.is_backup_key_shown && cluster.spec.aws.is_none())
     {
-        let text = "nobody has asked for the backup key, and a new host cannot restore a backup without it";
+        let text = "the backup key has never been shown, and a new host cannot restore a backup without it";
         let remedy = "run `swarmlet cluster backup-key`, and keep the key outside the cluster";
         found.push(
             Warning

@@ -262,7 +262,7 @@ fn backups_that_hang_fail_or_leave_a_volume_out_are_found() {
         ));
     };
     edit(&mut world, BackupSchedule::begin);
-    check(&world, 0, &["Warning: nobody has asked for the backup key"]);
+    check(&world, 0, &["Warning: the backup key has never been shown"]);
     world.ok(Command::ShowBackupKey);
     check(&world, 0, &[]);
     let id = crate::testing::service_id(1);

@@ -7,7 +7,7 @@
 //! | jobs and migrations | any change would run them again. One that has yet to start, or to be tried again, is removed. |
 //! | volumes, their marks for backups, and networks | a rollback loses no data |
 //! | registry credentials, certificates and the passwords of guards | the earlier ones may have expired or leaked |
-//! | guards, private ports, and TLS that has had a certificate | nobody has asked to open a port (`rules/protection.rs`) |
+//! | guards, private ports, and TLS that has had a certificate | a rollback must not open a port (`rules/protection.rs`) |
 //! | the number of tasks that autoscaling chose | the load has not changed |
 //! | one server for the directory of a database | a second one destroys it |
 //! | whether a user has paused a job | an incident often begins with that |
