@@ -135,6 +135,38 @@ fn a_failure_of_the_input_is_not_blamed_on_the_backup() {
 }
 
 #[test]
+fn a_full_disk_gives_its_own_error_wherever_the_backup_stops() {
+    /// It has room for this many bytes.
+    struct Disk(usize);
+    impl Write for Disk {
+        fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+            let left = self.0.checked_sub(bytes.len());
+            self.0 =
+                left.ok_or_else(|| io::Error::new(io::ErrorKind::StorageFull, "no space left"))?;
+            Ok(bytes.len())
+        }
+
+        fn flush(&mut self) -> io::Result<()> {
+            Ok(())
+        }
+    }
+    let (key, content) = (Key::generate(), noise(200_000));
+    for room in [0, 30, 150, 1000, 100_000, 200_000] {
+        let write = || {
+            let mut writer = Writer::new(Disk(room), &key, &header())?;
+            writer.write_all(&content)?;
+            writer.finish().map(drop)
+        };
+        let error = write().unwrap_err();
+        assert_eq!(
+            (error.kind(), error.to_string().as_str()),
+            (io::ErrorKind::StorageFull, "no space left"),
+            "{room}"
+        );
+    }
+}
+
+#[test]
 fn plain_age_and_zstd_yield_the_content() {
     let key = Key::generate();
     let mut writer = Writer::new(Vec::new(), &key, &header()).unwrap();

@@ -2,6 +2,7 @@
 
 use std::io::{self, Write};
 use std::iter;
+use std::sync::{Arc, OnceLock};
 
 use age::stream::StreamWriter;
 use ring::digest::{Context, SHA256};
@@ -52,8 +53,18 @@ impl<W: Write> Writer<W> {
         let recipient = key.0[0].to_public();
         let recipients = iter::once(&recipient as &dyn age::Recipient);
         let encryptor = age::Encryptor::with_recipients(recipients).map_err(io::Error::other)?;
-        let output = Counted::new(Hashed(output, Context::new(&SHA256)));
-        let mut plain = Counted::new(encryptor.wrap_output(output)?);
+        let failure = Arc::new(OnceLock::new());
+        let output = Counted::new(Hashed {
+            output,
+            hash: Context::new(&SHA256),
+            failure: Arc::clone(&failure),
+        });
+        // age drops the kind of an error while it writes its header, and quotes the error's debug form.
+        let original = |error| match failure.get() {
+            Some((kind, text)) => io::Error::new(*kind, text.as_str()),
+            None => error,
+        };
+        let mut plain = Counted::new(encryptor.wrap_output(output).map_err(original)?);
         write_skippable(&mut plain, &frame)?;
         let mut content = zstd::Encoder::new(plain, LEVEL)?;
         content.include_checksum(true)?;
@@ -67,7 +78,9 @@ impl<W: Write> Writer<W> {
         let padding = (PADDING_UNIT + REMAINDER - unpadded) % PADDING_UNIT;
         write_skippable(&mut plain, &vec![0; padding as usize])?;
         let Counted { inner, bytes } = plain.inner.finish()?;
-        let Hashed(mut output, hash) = inner;
+        let Hashed {
+            mut output, hash, ..
+        } = inner;
         output.flush()?;
         let hash = hash.finish();
         let sha256 = String::from_iter(hash.as_ref().iter().map(|byte| format!("{byte:02x}")));
@@ -114,16 +127,24 @@ impl<W: Write> Write for Counted<W> {
     }
 }
 
-struct Hashed<W>(W, Context);
+struct Hashed<W> {
+    output: W,
+    hash: Context,
+    /// The first error of `output`.
+    failure: Arc<OnceLock<(io::ErrorKind, String)>>,
+}
 
 impl<W: Write> Write for Hashed<W> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let written = self.0.write(bytes)?;
-        self.1.update(&bytes[..written]);
+        let written = self.output.write(bytes).inspect_err(|error| {
+            self.failure
+                .get_or_init(|| (error.kind(), error.to_string()));
+        })?;
+        self.hash.update(&bytes[..written]);
         Ok(written)
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        self.0.flush()
+        self.output.flush()
     }
 }
