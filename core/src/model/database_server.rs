@@ -51,6 +51,11 @@ impl DatabaseServer<'_> {
 }
 
 impl ContainerSpec {
+    /// The data directory that an option or a variable such as `PGDATA` names.
+    pub(crate) fn chosen_data_directory(&self) -> Option<&str> {
+        chosen(&Program::of(self), &self.data_directories()).map(|(_, path)| path)
+    }
+
     /// Whether its command starts the server of a database that it mounts, whatever its health check says.
     pub(crate) fn starts_database(&self) -> bool {
         let container = Self {
@@ -143,16 +148,24 @@ impl ServiceSpec {
     }
 }
 
+/// The database and the directory that an option or a variable names.
+fn chosen<'a>(
+    program: &Program<'a>,
+    known: &[DataDirectory<'a>],
+) -> Option<(&'static str, &'a str)> {
+    let by_variable = known.iter().find(|directory| directory.is_chosen);
+    program
+        .chosen_directory()
+        .or(by_variable.map(|it| (it.database.name, it.path)))
+}
+
 /// The data directories of a container: the database, the mount, and the path in that mount.
 fn directories<'a>(
     container: &'a ContainerSpec,
     program: &Program<'a>,
 ) -> Vec<(&'static str, &'a Mount, &'a str)> {
     let known = container.data_directories();
-    let mut by_variable = known.iter().filter(|directory| directory.is_chosen);
-    let chosen = program
-        .chosen_directory()
-        .or_else(|| by_variable.next().map(|it| (it.database.name, it.path)));
+    let chosen = chosen(program, &known);
     let mounts = container.mounts.iter();
     let within = |database, path: &'a str| {
         let above = mounts

@@ -1,37 +1,89 @@
-//! A database that would start empty, because its volume has another name, or is no longer mounted.
+//! A database that would start empty, because its volume has another name, is no longer mounted, or is mounted elsewhere.
 
-use crate::model::{MountKind, ServiceSpec, path_below};
+use crate::model::{ContainerSpec, DatabaseServer, Mount, MountKind, ServiceSpec, path_below};
 use crate::state::State;
 
-/// Describes the first such database. Another image may be a major upgrade, which gets a new volume on purpose.
+/// Describes the first such database.
 pub(super) fn emptied_database(
     state: &State,
     running: &ServiceSpec,
     spec: &ServiceSpec,
 ) -> Option<String> {
-    let tag = |image: &str| image.split('@').next().map(str::to_owned);
-    // A name with a placeholder is a volume for each slot, which `second_servers` judges.
-    let is_new = |name: &str| {
-        let mut copies = state.all_node_volumes().flat_map(|list| &list.volumes);
-        state.volume(name).is_none()
-            && !copies.any(|copy| copy.name == name)
-            && !name.contains("{{")
-    };
+    let servers = spec.database_servers();
     running.database_servers().iter().find_map(|old| {
-        let (had, path) = (&old.mount.source, &old.mount.target);
+        let (had, target) = (&old.mount.source, &old.mount.target);
+        let has_data = old.mount.kind == MountKind::Bind || state.volume(had).is_some();
         let next = spec.task.counterpart(old.container)?;
-        let above = next.mounts.iter().filter(|mount| path_below(&mount.target, path).is_some());
-        let is_empty = above.max_by_key(|mount| mount.target.len()).is_none_or(|mount| {
-            mount.kind == MountKind::Volume && is_new(&mount.source)
-        });
-        let is_moved = next.mounts.iter().any(|mount| mount.source == *had);
-        let has_data = old.is_certain && !old.is_cache() && state.volume(had).is_some();
-        (has_data && is_empty && !is_moved && tag(&old.container.image) == tag(&next.image)).then(|| {
-            format!(
-                "service {} would start an empty {}, while its data stays in volume {had}: to keep the data, mount {had} \
-                 at {path} (in Compose, set name: {had} on the volume); to start empty, pass --allow-data-loss",
-                spec.name, old.database
-            )
-        })
+        let server = servers.iter().find(|new| std::ptr::eq(new.container, next) && new.database == old.database);
+        if !has_data || !old.is_certain || old.is_cache() || !starts_empty(state, old, next, server) {
+            return None;
+        }
+        let advice = if next.mounts.iter().any(|mount| mount.source == *had) || old.mount.kind == MountKind::Bind {
+            format!("mount {had} at {target}, and change no data directory")
+        } else {
+            format!("mount {had} at {target} (in Compose, set name: {had} on the volume)")
+        };
+        Some(format!(
+            "service {} would start an empty {}, while its data stays in {had}: to keep the data, {advice}; to start empty, \
+             pass --allow-data-loss",
+            spec.name, old.database
+        ))
     })
+}
+
+/// `server` is missing if `next` has no data in a mount, or runs a tool for a repair.
+fn starts_empty(
+    state: &State,
+    old: &DatabaseServer<'_>,
+    next: &ContainerSpec,
+    server: Option<&DatabaseServer<'_>>,
+) -> bool {
+    let ([repository, tag], [new_repository, new_tag]) = (image_of(old.container), image_of(next));
+    let is_same_image = (repository, tag) == (new_repository, new_tag);
+    let chosen = next.chosen_data_directory();
+    let old_path = format!(
+        "{}/{}",
+        old.mount.target.trim_end_matches('/'),
+        old.directory
+    );
+    let place = server.map(|server| (server.mount, server.directory));
+    let place = place.or_else(|| place_of(next, chosen.unwrap_or(old_path.trim_end_matches('/'))));
+    let Some((mount, directory)) =
+        place.filter(|(mount, _)| mount.kind != MountKind::Tmpfs && !mount.source.is_empty())
+    else {
+        return repository == new_repository;
+    };
+    // Another tag may be a major upgrade, which gets a new volume or directory on purpose.
+    if mount.source != old.mount.source {
+        return is_same_image && mount.kind == MountKind::Volume && is_new(state, mount);
+    }
+    let differs =
+        |own: &str, theirs: &str| own.trim_end_matches('/') != theirs.trim_end_matches('/');
+    is_same_image
+        && match chosen.or(old.container.chosen_data_directory()) {
+            Some(_) => differs(directory, old.directory),
+            None => differs(&mount.target, &old.mount.target),
+        }
+}
+
+/// The innermost mount above a path, and the rest of the path.
+fn place_of<'a>(container: &'a ContainerSpec, path: &'a str) -> Option<(&'a Mount, &'a str)> {
+    let mounts = container.mounts.iter();
+    let above = mounts.filter_map(|mount| Some((mount, path_below(&mount.target, path)?)));
+    above.max_by_key(|(mount, _)| mount.target.len())
+}
+
+/// `second_servers` judges a volume for each slot.
+fn is_new(state: &State, mount: &Mount) -> bool {
+    let mut copies = state.all_node_volumes().flat_map(|list| &list.volumes);
+    state.volume(&mount.source).is_none()
+        && !copies.any(|copy| copy.name == mount.source)
+        && !mount.source.contains("{{")
+}
+
+/// The repository and the tag.
+fn image_of(container: &ContainerSpec) -> [&str; 2] {
+    let name = container.image.split('@').next().unwrap_or_default();
+    let parts = name.rsplit_once(':').filter(|(_, tag)| !tag.contains('/'));
+    parts.unwrap_or((name, "latest")).into()
 }

@@ -213,15 +213,32 @@ fn a_name_of_two_nodes_is_refused_with_both_identifiers() {
 }
 
 #[test]
-fn a_database_does_not_start_empty_because_its_volume_has_another_name() {
-    let server = |image: &str, source: &str| {
-        let mut spec = of_stack("prod", source, DATABASE, "");
-        spec.task.containers[0].image = image.to_owned();
-        spec.task.containers[0].mounts.retain(|_| source != "none");
+fn a_database_does_not_start_empty_because_its_mount_has_changed() {
+    // Each change is `SOURCE:TARGET`, `PGDATA=PATH` or a command, separated by commas.
+    let server = |image: &str, changes: &str| {
+        let mut spec = of_stack("prod", "data", DATABASE, "");
+        let container = &mut spec.task.containers[0];
+        container.image = image.to_owned();
+        for change in changes.split_terminator(", ") {
+            let mount = &mut container.mounts[0];
+            match change.split_once(':') {
+                Some(("none", _)) => container.mounts.clear(),
+                Some(("tmpfs", _)) => {
+                    (mount.kind, mount.source, mount.options) =
+                        (MountKind::Tmpfs, String::new(), Default::default())
+                }
+                Some((source, "")) => mount.source = source.to_owned(),
+                Some((source, target)) => {
+                    (mount.source, mount.target) = (source.to_owned(), target.to_owned())
+                }
+                None if change.contains('=') => container.env.push(change.to_owned()),
+                None => container.args = vec![change.to_owned()],
+            }
+        }
         spec
     };
     let mut world = World::new(1);
-    world.create(1, server("postgres:16", "data"));
+    world.create(1, server("postgres:16", ""));
     world.settle();
     world.run_all();
     let copy = ReportedVolume {
@@ -234,22 +251,50 @@ fn a_database_does_not_start_empty_because_its_volume_has_another_name() {
         ..VolumeList::default()
     };
     world.ok(volumes::report(&world.state, &node_id(1), &list).unwrap());
-    for (image, source, allows_data_loss, is_refused) in [
-        ("postgres:16", "dat", false, true),
-        ("postgres:16", "none", false, true),
-        ("postgres:16", "dat", true, false),
-        ("postgres:17", "data-17", false, false),
-        ("postgres:16", "data", false, false),
+    for (image, changes, allows_data_loss, is_refused) in [
+        ("postgres:16", "dat:", false, true),
+        ("postgres:16", "none:", false, true),
+        ("postgres:16.1", "none:", false, true),
+        ("postgres:16", ":", false, true),
+        ("postgres:16", "tmpfs:", false, true),
+        ("postgres:16", "data:/var/lib/postgres/data", false, true),
+        ("postgres:16", "data:/var/lib/postgresql", false, true),
+        ("postgres:16", "PGDATA=/other", false, true),
+        (
+            "postgres:16",
+            "PGDATA=/var/lib/postgresql/data/new",
+            false,
+            true,
+        ),
+        ("postgres:16", "dat:", true, false),
+        ("postgres:17", "data-17:", false, false),
+        ("postgres:18", "data:/var/lib/postgresql", false, false),
+        ("postgres:16", "data:/pg, PGDATA=/pg", false, false),
+        (
+            "postgres:16",
+            "PGDATA=/var/lib/postgresql/data",
+            false,
+            false,
+        ),
+        (
+            "postgres:16",
+            "data:/var/lib/postgresql/data/",
+            false,
+            false,
+        ),
+        ("postgres:16", "pg_resetwal", false, false),
+        ("nginx", "none:", false, false),
+        ("postgres:16", "", false, false),
     ] {
         let request = Request::PutService {
-            spec: &server(image, source),
+            spec: &server(image, changes),
             new_files: &[],
             allows_data_loss,
         };
         assert_eq!(
             assess(&world.state, request).is_err(),
             is_refused,
-            "{image} {source}"
+            "{image} {changes}"
         );
     }
 }
