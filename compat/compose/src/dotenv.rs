@@ -1,5 +1,6 @@
 //! Files with environment variables: `.env` and `env_file`, in the format of Compose.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::limits::MAX_ENTRIES;
@@ -10,12 +11,13 @@ use crate::variables::{Values, replaced};
 const BLANKS: [char; 7] = [' ', '\t', '\u{b}', '\u{c}', '\r', '\u{85}', '\u{a0}'];
 
 /// Adds the variables of a file to `found`. Within values, the variables of `outer` win over those of `found`. A name
-/// without a value takes the one of `outer`, if it has any.
+/// without a value takes the one of `outer`, or else goes to `missing`.
 pub(crate) fn parse(
     file: &Arc<str>,
     content: &str,
     outer: &[&Values],
     found: &mut Values,
+    missing: &mut BTreeSet<String>,
     log: &Log,
 ) {
     let mut at = Position::whole_file(Arc::clone(file));
@@ -45,7 +47,7 @@ pub(crate) fn parse(
         }
         let after = log
             .spend(&at, "", 1, 0)
-            .and_then(|()| variable(rest, &at, outer, found, log));
+            .and_then(|()| variable(rest, &at, outer, found, missing, log));
         rest = after.unwrap_or_default();
     }
 }
@@ -67,6 +69,7 @@ fn variable<'a>(
     at: &Position,
     outer: &[&Values],
     found: &mut Values,
+    missing: &mut BTreeSet<String>,
     log: &Log,
 ) -> Option<&'a str> {
     let (name, rest) = text.split_at(text.find(['=', ':', '\n']).unwrap_or(text.len()));
@@ -83,6 +86,8 @@ fn variable<'a>(
         if let Some(value) = outer.iter().find_map(|layer| layer.get(name)) {
             log.spend(at, name, 0, value.len())?;
             found.insert(name.to_owned(), value.clone());
+        } else {
+            missing.insert(name.to_owned());
         }
         return Some(rest);
     };
@@ -202,7 +207,14 @@ mod tests {
         let outer = Values::from([("HOME".to_owned(), "/root".to_owned())]);
         let check = |content: &str, expected: &[(&str, &str)], messages: &[&str]| {
             let (log, mut found) = (Log::default(), Values::new());
-            parse(&".env".into(), content, &[&outer], &mut found, &log);
+            parse(
+                &".env".into(),
+                content,
+                &[&outer],
+                &mut found,
+                &mut BTreeSet::new(),
+                &log,
+            );
             let found: Vec<(&str, &str)> = found
                 .iter()
                 .map(|(name, value)| (&**name, &**value))

@@ -39,6 +39,7 @@ pub(crate) fn read(service: &Item<'_>, project: &Project<'_>) -> Vec<String> {
     }
     let mut variables = Values::new();
     if let Some(files) = service.entry("env_file") {
+        let (at, mut missing) = (files.value_at().clone(), BTreeSet::new());
         let files = if files.is_list() {
             files.items()
         } else {
@@ -48,9 +49,17 @@ pub(crate) fn read(service: &Item<'_>, project: &Project<'_>) -> Vec<String> {
         for file in &files {
             if let Some((path, content)) = env_file(file, project, &mut seen) {
                 let outer = [&project.variables(file).values, &own];
-                dotenv::parse(&path.into(), &content, &outer, &mut variables, file.log);
+                dotenv::parse(
+                    &path.into(),
+                    &content,
+                    &outer,
+                    &mut variables,
+                    &mut missing,
+                    file.log,
+                );
             }
         }
+        service.log.gaps.missing.borrow_mut().insert(at, missing);
     }
     variables.retain(|name, _| !unset.contains(name));
     unset.retain(|name| !own.contains_key(name) && is_plain(name));

@@ -2,7 +2,7 @@
 //! `${ROOT}/db:/data` would start an empty database in the host's `/db`. So is a gap in the address of a port.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use swarmlet_core::model::ContainerSpec;
 
@@ -22,6 +22,8 @@ pub(crate) struct Gaps {
     pub(crate) values: RefCell<BTreeMap<Position, String>>,
     /// Those of env files, by name and value.
     pub(crate) variables: RefCell<BTreeMap<(String, String), String>>,
+    /// For each `env_file` key, the unset variables that its files name without a value.
+    pub(crate) missing: RefCell<BTreeMap<Position, BTreeSet<String>>>,
 }
 
 /// Whether the text starts with `/` only because a variable is empty, as in `${REGISTRY}/shop`.
@@ -70,77 +72,89 @@ pub(crate) fn check_volume(volume: &Item<'_>) -> Option<()> {
     check_all(fields.chain(options.into_iter().flatten()))
 }
 
-/// Reports a variable that was set when the running service was deployed, and is not set now. A pipeline without its `.env`
-/// would replace a password by nothing.
+/// Reports an unset variable in a value that would change in the running service. A pipeline without its `.env` would
+/// replace a password by nothing.
 pub(crate) fn check_lost(service: &Item<'_>, new: &ContainerSpec, running: &ContainerSpec) {
-    let command = running.args.join(" ");
-    for (marked, item) in marked_values(service, new) {
-        let (Some((before, rest)), Some((_, after))) =
-            (marked.split_once(UNSET), marked.rsplit_once(END))
-        else {
-            continue;
-        };
-        let had_value = |old: &String| {
-            let gap = old
-                .strip_prefix(before)
-                .and_then(|rest| rest.strip_suffix(after));
-            gap.is_some_and(|gap| {
-                gap.len() > without_gaps(&marked).len() - before.len() - after.len()
-            })
-        };
-        if !before.is_empty() && running.env.iter().chain([&command]).any(had_value) {
-            let name = rest.split(END).next().unwrap_or_default();
+    let mut changed = Vec::new();
+    for (key, old, new) in [
+        ("command", &running.args, &new.args),
+        ("entrypoint", &running.entrypoint, &new.entrypoint),
+    ] {
+        let words = service
+            .entry(key)
+            .filter(|_| !old.is_empty() && old != new)
+            .into_iter();
+        let words = words.flat_map(|field| {
+            if field.is_list() {
+                field.items()
+            } else {
+                vec![field]
+            }
+        });
+        changed.extend(words.map(|word| (marked(&word), word)));
+    }
+    let is_changed = |name: &str| {
+        let old = value_of(running, name).filter(|old| !old.is_empty());
+        old.is_some() && old != value_of(new, name)
+    };
+    let variables = marked_variables(service, new).into_iter();
+    changed.extend(variables.filter(|(entry, _)| {
+        entry
+            .split_once('=')
+            .is_some_and(|(name, _)| is_changed(name))
+    }));
+    for (marked, item) in changed {
+        if let Some(name) = name_after(UNSET, &marked) {
             item.log.forget_unset(item.value_at());
             item.error(format!(
-                "variable {name} is not set, but the running service has a value for it: set it in the environment or \
-                 in .env; to empty it, write {name}= there"
+                "variable {name} is not set, but the running service has another value here: set it in the environment or \
+                 in .env; to leave it empty, write {name}= there"
             ));
         }
     }
 }
 
-/// The command, and the variables as `NAME=VALUE`, each with the key that sets it.
-fn marked_values<'a>(service: &Item<'a>, container: &ContainerSpec) -> Vec<(String, Item<'a>)> {
-    let mut values = Vec::from_iter(
-        service
-            .entry("command")
-            .map(|command| (marked(&command), command)),
-    );
-    match service.entry("environment") {
-        Some(map) if map.is_map() => {
-            let entries = map.entries().into_iter();
+fn value_of<'a>(container: &'a ContainerSpec, name: &str) -> Option<&'a str> {
+    let mut entries = container.env.iter();
+    entries.find_map(|entry| entry.strip_prefix(name)?.strip_prefix('='))
+}
+
+/// The variables as `NAME=VALUE`, each with the key that sets it.
+fn marked_variables<'a>(service: &Item<'a>, container: &ContainerSpec) -> Vec<(String, Item<'a>)> {
+    let (gaps, mut values) = (&service.log.gaps, Vec::new());
+    let unset = |name: &String| format!("{name}={UNSET}{name}{END}");
+    if let Some(field) = service.entry("environment") {
+        if field.is_map() {
+            let entries = field.entries().into_iter();
             values
                 .extend(entries.map(|entry| (format!("{}={}", entry.name, marked(&entry)), entry)));
+        } else if field.is_list() {
+            values.extend(field.items().into_iter().map(|item| (marked(&item), item)));
         }
-        Some(list) if list.is_list() => {
-            values.extend(list.items().into_iter().map(|item| (marked(&item), item)))
-        }
-        _ => {}
+        let bare = container.env.iter().filter(|entry| !entry.contains('='));
+        values.extend(bare.map(|name| (unset(name), field.clone())));
     }
-    let of_files = service.log.gaps.variables.borrow();
-    values.extend(
-        container
-            .env
-            .iter()
-            .filter_map(|entry| match entry.split_once('=') {
-                Some((name, value)) => {
-                    let marked = of_files.get(&(name.to_owned(), value.to_owned()))?;
-                    Some((format!("{name}={marked}"), service.entry("env_file")?))
-                }
-                None => Some((
-                    format!("{entry}={UNSET}{entry}{END}"),
-                    service.entry("environment")?,
-                )),
-            }),
-    );
+    if let Some(field) = service.entry("env_file") {
+        let (of_files, missing) = (gaps.variables.borrow(), gaps.missing.borrow());
+        let with_gaps = container.env.iter().filter_map(|entry| {
+            let (name, value) = entry.split_once('=')?;
+            let marked = of_files.get(&(name.to_owned(), value.to_owned()))?;
+            Some(format!("{name}={marked}"))
+        });
+        let missing = missing.get(field.value_at()).into_iter().flatten();
+        let missing = missing.filter(|name| value_of(container, name).is_none());
+        values.extend(
+            with_gaps
+                .chain(missing.map(unset))
+                .map(|entry| (entry, field.clone())),
+        );
+    }
     values
 }
 
-fn without_gaps(marked: &str) -> String {
-    let texts = marked
-        .split(END)
-        .map(|part| part.split([UNSET, EMPTY]).next().unwrap_or_default());
-    texts.collect()
+/// The first variable with this mark.
+fn name_after(mark: char, marked: &str) -> Option<&str> {
+    Some(marked.split_once(mark)?.1.split_once(END)?.0)
 }
 
 fn check_all<'a>(fields: impl Iterator<Item = Item<'a>>) -> Option<()> {
@@ -150,10 +164,6 @@ fn check_all<'a>(fields: impl Iterator<Item = Item<'a>>) -> Option<()> {
 
 /// An empty variable may be an optional part of a name, as in `data${SUFFIX}`. It may not be a whole name.
 fn check(item: &Item<'_>, marked: &str, consequence: &str) -> Option<()> {
-    let name_after = |mark, text: &str| {
-        let (name, _) = text.split_once(mark)?.1.split_once(END)?;
-        Some(name.to_owned())
-    };
     let (name, state) = if let Some(name) = name_after(UNSET, marked) {
         (name, "not set")
     } else {

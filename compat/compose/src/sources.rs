@@ -1,6 +1,6 @@
 //! Finds and reads the Compose files and `.env`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -155,6 +155,7 @@ impl Reader<'_> {
                 text,
                 &[&variables.values],
                 &mut found,
+                &mut BTreeSet::new(),
                 self.log,
             );
         }

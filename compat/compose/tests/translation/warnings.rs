@@ -19,6 +19,7 @@ fn translated(deployed: &Deployed, keys: &str) -> Result<Stack, String> {
         "/s/compose.yaml" => Ok(text.clone().into_bytes().into()),
         "/s/.env" => Ok(b"EMPTY=\nROOT=/usr".to_vec().into()),
         "/s/app.env" => Ok(b"KEY=${UNSET}".to_vec().into()),
+        "/s/bare.env" => Ok(b"KEY".to_vec().into()),
         "/s/Dockerfile" => Ok(DOCKERFILE.as_bytes().to_vec().into()),
         "/s/src" => Ok(Found::from(vec!["a.conf".to_owned()])),
         "/s/src/a.conf" | "/s/a.db" => Ok(vec![1].into()),
@@ -249,19 +250,32 @@ fn a_key_that_is_meant_for_swarmlet_and_has_no_effect_is_an_error() {
 
 #[test]
 fn an_unset_variable_opens_no_port_and_empties_no_value_of_a_running_service() {
-    let running = "image: i, environment: {KEY: s3cret, URL: 'db://ann:s3cret@db', OPTION: ''}, command: run --key s3cret";
+    let running = "image: i, environment: {KEY: s3cret, URL: 'db://ann:s3cret@db', OPTION: ''}, command: run --key s3cret, entrypoint: [e, s3cret]";
     let services = translated(&Deployed::default(), running).unwrap().services;
     let deployed = Deployed {
         services: services.into_iter().map(|service| service.spec).collect(),
         ..Deployed::default()
     };
-    const LOST: &str = "variable UNSET is not set, but the running service has a value";
+    const LOST: &str = "variable UNSET is not set, but the running service has another value";
     const OPEN: &str = "variable UNSET is not set, so the port would be open";
     for (keys, expected) in [
         ("environment: {KEY: '${UNSET}'}", LOST),
         ("environment: ['URL=db://ann:${UNSET}@db']", LOST),
         ("command: 'run --key ${UNSET}'", LOST),
         ("env_file: app.env", LOST),
+        ("command: [run, --key, '${UNSET}']", LOST),
+        ("command: 'sh -c \"run --key=${UNSET} -v\"'", LOST),
+        ("entrypoint: [e, '${UNSET}']", LOST),
+        ("environment: ['URL=db://bob:${UNSET}@other']", LOST),
+        (
+            "env_file: bare.env",
+            "variable KEY is not set, but the running service",
+        ),
+        ("env_file: bare.env, environment: {KEY: new}", ""),
+        (
+            "command: 'run --key s3cret ${UNSET}', environment: {KEY: 's3cret${UNSET}'}",
+            "",
+        ),
         (
             "environment: [KEY]",
             "variable KEY is not set, but the running service",
