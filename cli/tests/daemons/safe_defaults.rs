@@ -124,3 +124,31 @@ fn ignored_input_is_refused_and_an_outage_fails_the_doctor() {
     let update = "s stack deploy -d; s service update --env-file app.env web";
     project.says(1, update, "pass --env-add");
 }
+
+#[test]
+fn an_override_file_that_defeats_a_guard_must_be_named() {
+    let (project, port) = (Project::new(), free_port());
+    let guarded = site(port, "x-allow: 10.0.0.0/8, x-basic-auth: users");
+    project.write(
+        "compose.yaml",
+        &format!("{guarded}\nsecrets: {{users: {{file: users}}}}"),
+    );
+    project.write("users", "ann:a-long-password\n");
+    project.write("developers", "dev:another-password\n");
+    let guards = "x-allow: 10.0.0.0/8, x-basic-auth: users, x-trust-proxy: 0.0.0.0/0";
+    for (text, expected) in [
+        (
+            "secrets: {users: {file: developers}}".to_owned(),
+            "replaces the passwords of port",
+        ),
+        (
+            format!(
+                "services: {{web: {{ports: !override [{{published: {port}, target: 80, {guards}}}]}}}}"
+            ),
+            "removes the protection of port",
+        ),
+    ] {
+        project.write("compose.override.yaml", &text);
+        project.says(1, "s stack deploy -d", expected);
+    }
+}

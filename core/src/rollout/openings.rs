@@ -5,7 +5,7 @@ use crate::model::{
     ContainerSpec, EngineNetwork, MountKind, PortSpec, RouteOption, ServiceSpec, path_below,
 };
 use crate::rules::guards::{is_guarded, names};
-use crate::rules::protection::is_as_strict;
+use crate::rules::protection::{defeats_allowlist, is_as_strict};
 
 /// Describes the ports that `spec` opens or leaves less protected, and the mounts that it adds, compared with all `known`
 /// versions.
@@ -72,6 +72,29 @@ pub fn uninherited(before: &[&ServiceSpec], after: &[&ServiceSpec]) -> Vec<Strin
     .collect()
 }
 
+/// Describes the ports of `spec` whose passwords are in one of the `replaced` secrets.
+#[must_use]
+pub fn replaced_passwords(spec: &ServiceSpec, replaced: &[&str]) -> Vec<String> {
+    let is_replaced = |port: &&PortSpec| {
+        let secret = port
+            .options
+            .route
+            .as_ref()
+            .and_then(|route| route.option(RouteOption::BASIC_AUTH));
+        secret.is_some_and(|name| replaced.contains(&name))
+    };
+    let ports = spec.ports.iter().filter(is_replaced);
+    ports
+        .map(|port| {
+            format!(
+                "replaces the passwords of port {} of service {}",
+                port.describe(),
+                spec.name
+            )
+        })
+        .collect()
+}
+
 /// A port whose protection a command has added, and that an unchanged file would lose.
 #[must_use]
 pub fn undone_protection(running: &ServiceSpec, file: &ServiceSpec) -> Option<String> {
@@ -109,6 +132,7 @@ fn is_as_protected(port: &PortSpec, known: &PortSpec) -> bool {
     (port.address.is_some() || known.address.is_none())
         && (port.options.tls.is_some() || known.options.tls.is_none())
         && RouteOption::GUARDS.into_iter().all(keeps)
+        && !defeats_allowlist(port, known)
 }
 
 /// Each target with its source. The files in a directory of the user's machine come and go, so only the directory counts.

@@ -303,7 +303,31 @@ fn protect(port: &mut PortSpec, new: &PortSpec, kept: &mut Vec<String>) -> bool 
         }
         kept.push(format!("{} on port {}", guard.key, port.describe()));
     }
+    if defeats_allowlist(port, new) {
+        let options = &mut port.options;
+        options.accept_proxy.clone_from(&new.options.accept_proxy);
+        options
+            .route
+            .get_or_insert_default()
+            .trust_proxy
+            .clone_from(&heir.trust_proxy);
+        kept.push(format!("the trusted proxies of port {}", port.describe()));
+    }
     true
+}
+
+/// The network of all addresses, if the port has an allowlist and lets any client name its own address.
+pub(crate) fn trusts_everyone(port: &PortSpec) -> Option<&Cidr> {
+    let trusted = port.options.route.iter().flat_map(|it| &it.trust_proxy);
+    let mut trusted = trusted.chain(&port.options.accept_proxy);
+    trusted.find(|it| it.prefix() == 0 && port.options.has(RouteOption::ALLOW))
+}
+
+/// Whether any client can bypass the allowlist of `port`, but not that of `other`.
+pub(crate) fn defeats_allowlist(port: &PortSpec, other: &PortSpec) -> bool {
+    other.options.has(RouteOption::ALLOW)
+        && trusts_everyone(port).is_some()
+        && trusts_everyone(other).is_none()
 }
 
 /// Whether a guard of `port` admits no client that the one of `other` refuses.

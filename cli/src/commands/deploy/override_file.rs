@@ -5,7 +5,7 @@ use std::path::Path;
 
 use anyhow::{Result, bail};
 use swarmlet_compose::{Deployed, Stack};
-use swarmlet_core::openings::{openings, uninherited};
+use swarmlet_core::openings::{openings, replaced_passwords, uninherited};
 
 use crate::args::StackDeployArgs;
 use crate::commands::project::files::Input;
@@ -27,6 +27,11 @@ pub(crate) async fn confirm(
         return Ok(());
     };
     let alone = input.without_override(deployed);
+    let replaced = alone.iter().flat_map(|alone| &alone.secrets).filter(|old| {
+        let mut secrets = stack.secrets.iter();
+        !secrets.any(|new| (&new.name, &new.content) == (&old.name, &old.content))
+    });
+    let replaced = Vec::from_iter(replaced.map(|secret| secret.name.as_str()));
     let alone = Vec::from_iter(
         alone
             .iter()
@@ -41,7 +46,11 @@ pub(crate) async fn confirm(
             .chain(&running)
             .copied()
             .filter(|known| known.name == spec.name);
-        openings(spec, &Vec::from_iter(versions))
+        [
+            openings(spec, &Vec::from_iter(versions)),
+            replaced_passwords(spec, &replaced),
+        ]
+        .concat()
     });
     // A route that already runs without the guard loses nothing.
     let (is_new, lost_now) = (

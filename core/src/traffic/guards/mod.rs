@@ -225,15 +225,9 @@ pub(crate) fn bypasses(spec: &ServiceSpec) -> impl Iterator<Item = String> {
 }
 
 fn forgeable(spec: &ServiceSpec) -> Option<String> {
-    let mut allowing = spec
-        .ports
-        .iter()
-        .filter(|it| it.options.has(RouteOption::ALLOW));
-    let (port, all) = allowing.find_map(|port| {
-        let trusted = port.options.route.iter().flat_map(|it| &it.trust_proxy);
-        let mut trusted = trusted.chain(&port.options.accept_proxy);
-        Some((port, trusted.find(|it| it.prefix() == 0)?))
-    })?;
+    let mut ports = spec.ports.iter();
+    let (port, all) =
+        ports.find_map(|port| Some((port, rules::protection::trusts_everyone(port)?)))?;
     Some(format!(
         "port {} of service {} trusts {all} as a proxy, so any client can bypass its IP allowlist: specify only the \
          networks of your proxies",
