@@ -149,7 +149,10 @@ impl Story<'_> {
     fn changes(&self) -> Result<()> {
         let started = self.cluster.started()?;
         self.says("swarmlet stack deploy", &["shop_api  unchanged"])?;
-        self.says("swarmlet stack deploy --dry-run", &[])?;
+        self.fails(
+            "swarmlet stack deploy --dry-run",
+            "Nothing else would change.",
+        )?;
         ensure!(
             self.cluster.started()? == started,
             "an unchanged build has replaced a task"

@@ -115,15 +115,14 @@ fn a_node_that_reaches_no_relay_is_unhealthy(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-/// The addresses at which the application answers in plain HTTP, among all ports of all hosts.
+/// The addresses at which the application answers in plain HTTP, among all ports of all hosts. A node asks, because no other
+/// client reaches task ports.
 fn plain_ports(cluster: &Cluster) -> Result<Vec<String>> {
     let mut open = Vec::new();
     for host in cluster.hosts.iter() {
         let words = [SCRIPT, "ports", &host.address().to_string(), NAME];
         open.extend(
-            cluster
-                .hosts
-                .client()
+            cluster.hosts[0]
                 .run("python3", &words)?
                 .success()?
                 .lines()

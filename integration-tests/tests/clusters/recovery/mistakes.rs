@@ -267,7 +267,12 @@ fn the_destination_is_gone(shop: &Shop) -> Result<()> {
 }
 
 fn the_guard_is_misspelt(shop: &Shop) -> Result<()> {
-    deploy_wrong(shop, "s/x-basic-auth/x-basic_auth/", "would lose its guard").map(drop)
+    deploy_wrong(
+        shop,
+        "s/x-basic-auth/x-basic_auth/",
+        "did you mean x-basic-auth?",
+    )
+    .map(drop)
 }
 
 fn another_route_needs_the_guard(shop: &Shop) -> Result<()> {

@@ -23,7 +23,7 @@ services:
     deploy: {placement: {constraints: ["node.hostname!=${AVOIDED:-none}"]}}
   agent:
     image: whoami
-    volumes: ["cache:/cache"]
+    volumes: [{type: volume, source: cache, target: /cache, x-backup: false}]
     deploy: {mode: global}
 secrets: {token: {environment: VERSION}}
 configs: {page: {content: page}}
