@@ -20,7 +20,7 @@ const INTRODUCTION: &str = "\
 
 swarmlet reads these keys, and Docker ignores them. A key that starts with `x-` is an error if it resembles one
 of them, or if it is in a port and belongs to no known tool. Others have no effect, and neither have those that hold the anchor
-of a YAML alias.
+of a YAML alias, unless they are typos in a port.
 The [Compose reference](compose.md) covers the standard keys.
 ";
 
