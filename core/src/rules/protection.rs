@@ -316,11 +316,11 @@ fn protect(port: &mut PortSpec, new: &PortSpec, kept: &mut Vec<String>) -> bool 
     true
 }
 
-/// The network of all addresses, if the port has an allowlist and lets any client name its own address.
+/// A network with much of the internet, if the port has an allowlist and lets its clients name their own address.
 pub(crate) fn trusts_everyone(port: &PortSpec) -> Option<&Cidr> {
     let trusted = port.options.route.iter().flat_map(|it| &it.trust_proxy);
     let mut trusted = trusted.chain(&port.options.accept_proxy);
-    trusted.find(|it| it.prefix() == 0 && port.options.has(RouteOption::ALLOW))
+    trusted.find(|it| it.is_vast() && port.options.has(RouteOption::ALLOW))
 }
 
 /// Whether any client can bypass the allowlist of `port`, but not that of `other`.

@@ -41,6 +41,12 @@ impl Cidr {
         self.prefix
     }
 
+    /// Whether it is larger than any private network, of which `fc00::/7` is the largest.
+    #[must_use]
+    pub fn is_vast(&self) -> bool {
+        self.prefix < 7
+    }
+
     /// Whether the network contains an address. An IPv4-mapped IPv6 address counts as IPv4.
     #[must_use]
     pub fn contains(&self, address: IpAddr) -> bool {

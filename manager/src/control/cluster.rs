@@ -100,7 +100,9 @@ fn update(
     if let Some(list) = &request.task_ports_allow {
         spec.task_ports_allow = networks(list)?;
         // In 10.1.2.3/1, a digit of the prefix length is missing.
-        let is_typo = |network: &&Cidr| network.prefix() < 7 && !network.address().is_unspecified();
+        let is_typo = |network: &&Cidr| {
+            network.is_vast() && !(network.prefix() == 0 && network.address().is_unspecified())
+        };
         if let Some(network) = spec.task_ports_allow.iter().find(is_typo) {
             return Err(Status::invalid_argument(format!(
                 "{network} would admit much of the internet: correct the prefix length, or write 0.0.0.0/0 or ::/0 to admit all"

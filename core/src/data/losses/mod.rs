@@ -276,17 +276,18 @@ fn put_service(
         if !allows_data_loss {
             let refusal = anonymous_data::admit_with_files(state, service, spec, new_files).err();
             RefusalKind::AnonymousData.refuse(refusal.map(|error| error.to_string()))?;
-            RefusalKind::AnonymousData.refuse(renamed_volume::emptied_database(
-                state,
-                &service.spec,
-                spec,
-            ))?;
         }
         if let Some((loss, advice)) = slot_data::dropped_database(service, spec) {
             RefusalKind::AnonymousData.refuse((!allows_data_loss).then(|| {
                 format!("{loss}: to keep the data, {advice}; to start without it, pass --allow-data-loss")
             }))?;
             losses.push(LossKind::Data.unnamed(loss));
+        } else if !allows_data_loss {
+            RefusalKind::AnonymousData.refuse(renamed_volume::emptied_database(
+                state,
+                &service.spec,
+                spec,
+            ))?;
         }
         let discarded = anonymous_data::discarded(state, service, spec, new_files);
         losses.extend(

@@ -3,6 +3,8 @@
 use crate::model::{ContainerSpec, DatabaseServer, Mount, MountKind, ServiceSpec, path_below};
 use crate::state::State;
 
+const SLOT: &str = "{{.Task.Slot}}";
+
 /// Describes the first such database.
 pub(super) fn emptied_database(
     state: &State,
@@ -12,16 +14,17 @@ pub(super) fn emptied_database(
     let servers = spec.database_servers();
     running.database_servers().iter().find_map(|old| {
         let (had, target) = (&old.mount.source, &old.mount.target);
-        let has_data = old.mount.kind == MountKind::Bind || state.volume(had).is_some();
+        let has_data = old.mount.kind == MountKind::Bind || state.volume(&of_first_slot(had)).is_some();
         let next = spec.task.counterpart(old.container)?;
         let server = servers.iter().find(|new| std::ptr::eq(new.container, next) && new.database == old.database);
-        if !has_data || !old.is_certain || old.is_cache() || !starts_empty(state, old, next, server) {
+        let is_new = |mount: &Mount| is_new_volume(state, &spec.name, mount);
+        if !has_data || !old.is_certain || old.is_cache() || !starts_empty(old, next, server, is_new) {
             return None;
         }
-        let advice = if next.mounts.iter().any(|mount| mount.source == *had) || old.mount.kind == MountKind::Bind {
+        let advice = if old.mount.kind == MountKind::Bind || next.mounts.iter().any(|mount| mount.source == *had) {
             format!("mount {had} at {target}, and change no data directory")
         } else {
-            format!("mount {had} at {target} (in Compose, set name: {had} on the volume)")
+            format!("mount a volume with the name {had} at {target} (in Compose, set name: \"{had}\" on the volume)")
         };
         Some(format!(
             "service {} would start an empty {}, while its data stays in {had}: to keep the data, {advice}; to start empty, \
@@ -33,13 +36,14 @@ pub(super) fn emptied_database(
 
 /// `server` is missing if `next` has no data in a mount, or runs a tool for a repair.
 fn starts_empty(
-    state: &State,
     old: &DatabaseServer<'_>,
     next: &ContainerSpec,
     server: Option<&DatabaseServer<'_>>,
+    is_new: impl Fn(&Mount) -> bool,
 ) -> bool {
     let ([repository, tag], [new_repository, new_tag]) = (image_of(old.container), image_of(next));
-    let is_same_image = (repository, tag) == (new_repository, new_tag);
+    let is_same_version =
+        repository == new_repository && major(old.database, tag) == major(old.database, new_tag);
     let chosen = next.chosen_data_directory();
     let old_path = format!(
         "{}/{}",
@@ -53,13 +57,13 @@ fn starts_empty(
     else {
         return repository == new_repository;
     };
-    // Another tag may be a major upgrade, which gets a new volume or directory on purpose.
+    // A major upgrade gets a new volume or directory on purpose.
     if mount.source != old.mount.source {
-        return is_same_image && mount.kind == MountKind::Volume && is_new(state, mount);
+        return is_same_version && is_new(mount);
     }
     let differs =
         |own: &str, theirs: &str| own.trim_end_matches('/') != theirs.trim_end_matches('/');
-    is_same_image
+    is_same_version
         && match chosen.or(old.container.chosen_data_directory()) {
             Some(_) => differs(directory, old.directory),
             None => differs(&mount.target, &old.mount.target),
@@ -73,12 +77,41 @@ fn place_of<'a>(container: &'a ContainerSpec, path: &'a str) -> Option<(&'a Moun
     above.max_by_key(|(mount, _)| mount.target.len())
 }
 
-/// `second_servers` judges a volume for each slot.
-fn is_new(state: &State, mount: &Mount) -> bool {
+/// A volume for each slot that the user has named is meant to be empty, as `second_servers` advises. The others are those
+/// of Compose's mounts without a source.
+fn is_new_volume(state: &State, service: &str, mount: &Mount) -> bool {
+    let is_anonymous =
+        mount.source.starts_with(service) && mount.source.ends_with(&format!(".{SLOT}"));
+    let name = if is_anonymous {
+        of_first_slot(&mount.source)
+    } else {
+        mount.source.clone()
+    };
     let mut copies = state.all_node_volumes().flat_map(|list| &list.volumes);
-    state.volume(&mount.source).is_none()
-        && !copies.any(|copy| copy.name == mount.source)
-        && !mount.source.contains("{{")
+    mount.kind == MountKind::Volume
+        && !name.contains("{{")
+        && state.volume(&name).is_none()
+        && !copies.any(|copy| copy.name == name)
+}
+
+fn of_first_slot(source: &str) -> String {
+    source.replace(SLOT, "1")
+}
+
+/// The part of a tag that stays in a minor upgrade: `17` of PostgreSQL's `17.2-alpine`, and `11.4` of MariaDB's `11.4.3`.
+fn major<'a>(database: &str, tag: &'a str) -> Vec<&'a str> {
+    let version = tag.split('-').next().unwrap_or(tag);
+    let is_version = version.split('.').all(|part| part.parse::<u16>().is_ok());
+    let parts = if database == "PostgreSQL" && !version.starts_with("9.") {
+        1
+    } else {
+        2
+    };
+    if is_version {
+        version.split('.').take(parts).collect()
+    } else {
+        vec![tag]
+    }
 }
 
 /// The repository and the tag.
