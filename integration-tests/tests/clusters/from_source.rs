@@ -149,10 +149,7 @@ impl Story<'_> {
     fn changes(&self) -> Result<()> {
         let started = self.cluster.started()?;
         self.says("swarmlet stack deploy", &["shop_api  unchanged"])?;
-        self.fails(
-            "swarmlet stack deploy --dry-run",
-            "Nothing else would change.",
-        )?;
+        self.fails("swarmlet stack deploy --dry-run", "would be built")?;
         ensure!(
             self.cluster.started()? == started,
             "an unchanged build has replaced a task"

@@ -44,7 +44,7 @@ secrets:
 "#;
 
 #[test]
-fn a_new_guard_covers_its_name_and_closes_the_task_port_until_a_rollback() -> Result<()> {
+fn a_new_guard_covers_its_name_and_closes_the_task_port_until_an_update_removes_it() -> Result<()> {
     let cluster = two_nodes()?;
     create_users(&cluster)?;
     create(&cluster, "web", "host=shop.test")?;
@@ -67,9 +67,13 @@ fn a_new_guard_covers_its_name_and_closes_the_task_port_until_a_rollback() -> Re
         }
         ensure!(!is_task_port_open(&cluster)?, "open with {guard}");
 
-        let rollback = cluster.hosts[0].swarmlet(&["service", "rollback", "web"])?;
-        ensure!(rollback.stderr.contains("guard"), "{rollback:?}");
-        rollback.success()?;
+        run(&cluster, "service rollback web")?;
+        check(&cluster, "shop.test/api", refused)?;
+        ensure!(!is_task_port_open(&cluster)?, "open after a rollback");
+        run(
+            &cluster,
+            "service update --force --publish-rm 80 --publish-add 80:80,host=shop.test web",
+        )?;
         wait_for(&cluster, "shop.test/", 200)?;
     }
     run(
@@ -235,7 +239,7 @@ fn a_deployment_fails_while_a_host_without_its_daemon_accepts_an_old_password() 
         &text.replace("x-basic-auth", "x-basic_auth"),
     )?;
     let refusal = format!("{:?}", cluster.swarmlet(&deploy));
-    ensure!(refusal.contains("would lose its guard"), "{refusal}");
+    ensure!(refusal.contains("did you mean x-basic-auth?"), "{refusal}");
     check(&cluster, "shop.test/", 401)
 }
 
@@ -350,5 +354,11 @@ fn is_task_port_open(cluster: &Cluster) -> Result<bool> {
         .split_whitespace()
         .find_map(|it| it.strip_prefix("80/tcp="));
     let port = port.with_context(|| format!("no task port in {ports:?}"))?;
-    Ok(curl(cluster, host, &format!("shop.test:{port}/")).is_ok())
+    // Only a node can reach any task port.
+    let address = format!("http://{}:{port}/", host.address());
+    let asked = cluster.hosts[0].run(
+        "curl",
+        &["-s", "--noproxy", "*", "--max-time", "3", &address],
+    )?;
+    Ok(asked.code == Some(0))
 }

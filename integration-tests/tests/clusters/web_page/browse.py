@@ -136,7 +136,7 @@ def stack_and_crash(page):
 
 def backups(page):
     page.get_by_role("link", name="Volumes").click()
-    expect(page.locator("#volumes")).to_contain_text("not included")
+    expect(page.locator("#volumes")).to_contain_text("no destination")
     expect(page.locator("#backups")).to_contain_text("Scheduled backups are off")
     with tempfile.TemporaryDirectory() as directory:
         # A restore keeps no copy of an empty volume.
