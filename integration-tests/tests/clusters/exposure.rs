@@ -218,7 +218,8 @@ fn a_node_with_other_source_addresses_joins_and_loses_no_request() -> Result<()>
         script(two, "curl -sf --noproxy '*' localhost:2378/healthz").map(Some)
     })?;
     let load = Load::new(at(two, 80), 1_000_000).start(client)?;
-    assert!(echoes(client, at(two, 7000))?);
+    // UDP has no relay, so the first datagram can come before the node has shown its certificate.
+    assert!(echoes(client, at(two, 7000))? || echoes(client, at(two, 7000))?);
 
     use_source("10.99.0.112")?;
     let task_port = at(one, task_ports(one, "-t")?[0]);

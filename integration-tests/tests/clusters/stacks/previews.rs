@@ -115,7 +115,7 @@ fn twenty_previews_leave_nothing_behind() -> Result<()> {
         r#"mkdir fixed; sed 's/data: {/&name: shop_data, /' compose.yaml >fixed/fixed.yaml"#;
     for (flag, ending) in [("--dry-run", "exit 255\n"), ("", "exit 1\n")] {
         let refused = team.run(&format!(
-            "{fixed}; (cd fixed; VERSION=1 s stack deploy -c fixed.yaml --expires 1h {flag} || echo exit $?); rm -r fixed"
+            "{fixed}; (cd fixed; VERSION=1 s stack deploy -c fixed.yaml --no-build --expires 1h {flag} || echo exit $?); rm -r fixed"
         ))?;
         ensure!(refused.contains("a preview must have its own data") && refused.ends_with(ending));
     }
