@@ -95,8 +95,11 @@ fn a_database_without_a_mount_gets_a_named_volume() {
         s stack rollback shop; has shop_db 'image1 one'
         refused allow-data-loss s service update --mount-add source=other,target=/var/lib/mysql shop_db
         s service update -q --allow-data-loss --mount-add source=other,target=/var/lib/mysql shop_db; has shop_db image1
-        s service update -q --mount-rm /var/lib/mysql shop_db; has shop_db 'image1 one'
-        s stack rm shop; s stack deploy -q shop; has shop_db 'image1 one'; has shop_app 'first changed' /app.db
+        s service update -q --mount-rm /var/lib/mysql shop_db; has shop_db 'image1 one'"#,
+    );
+    on(
+        &cluster.hosts[0],
+        r#"s stack rm shop; s stack deploy -q shop; has shop_db 'image1 one'; has shop_app 'first changed' /app.db
         sed -i 's|:/app.db|&:rw|' compose.yaml; s stack deploy -q shop; has shop_app 'first changed' /app.db
         create young --constraint node.hostname!=host3 $db:1; add young one; soon lists 'young.1.* current'
         s service update -q -d --constraint-rm node.hostname!=host3 young

@@ -111,11 +111,10 @@ fn twenty_previews_leave_nothing_behind() -> Result<()> {
     let refused = team.run("s stack rm --volumes shop </dev/null || echo exit $?")?;
     ensure!(refused.contains("the files of volume shop_data on") && refused.ends_with("exit 1\n"));
 
-    let fixed =
-        r#"mkdir fixed; sed 's/data: {/&name: shop_data, /' compose.yaml >fixed/fixed.yaml"#;
+    let fixed = r#"mkdir fixed; sed 's/data: {/&name: shop_data, /; /build:/d' compose.yaml >fixed/fixed.yaml"#;
     for (flag, ending) in [("--dry-run", "exit 255\n"), ("", "exit 1\n")] {
         let refused = team.run(&format!(
-            "{fixed}; (cd fixed; VERSION=1 s stack deploy -c fixed.yaml --no-build --expires 1h {flag} || echo exit $?); rm -r fixed"
+            "{fixed}; (cd fixed; VERSION=1 s stack deploy -c fixed.yaml --expires 1h {flag} || echo exit $?); rm -r fixed"
         ))?;
         ensure!(refused.contains("a preview must have its own data") && refused.ends_with(ending));
     }
@@ -134,8 +133,8 @@ fn twenty_previews_leave_nothing_behind() -> Result<()> {
     team.run("deploy pr-17 --expires 1h; deploy pr-18 --expires 1h")?;
     let again = "cd pr-17; VERSION=pr-17 s stack deploy --dry-run";
     ensure!(
-        team.run(&format!("! {again}"))?
-            .contains("Nothing else would change.")
+        team.run(&format!("{again} || echo exit $?"))?
+            .ends_with("Nothing else would change.\nexit 1\n")
     );
     let lifted = team.run(&format!("{again} --expires never || echo exit $?"))?;
     ensure!(lifted.contains("expires: 1h -> never") && !lifted.contains("service pr-17"));
