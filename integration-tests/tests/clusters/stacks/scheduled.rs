@@ -4,7 +4,7 @@ use std::fs;
 
 use swarmlet_integration_tests::wait_until;
 
-use crate::cluster::{Cluster, LATER, check_refused, json_lines};
+use crate::cluster::{Cluster, LATER, json_lines};
 
 const SERVICES: &str = "
 services:
@@ -61,7 +61,11 @@ fn marked_volumes_are_backed_up_and_a_failed_dump_removes_no_set() {
 
     ok("exec shop_db rm /data/rows");
     let failed = host.swarmlet(&["cluster", "backups", "run"]).unwrap();
-    check_refused(&failed, 1, "volume shop_data: ");
+    // On a slow machine, a line of progress comes first.
+    assert!(
+        failed.code == Some(1) && failed.stderr.contains("Error: volume shop_data: "),
+        "{failed:?}"
+    );
     assert_eq!(
         sets(),
         [
