@@ -53,7 +53,7 @@ pub(crate) struct PacketFilter(Arc<Shared>);
 struct Shared {
     /// The node's advertised address.
     own: IpAddr,
-    /// The addresses of the metadata service to block. Empty if the node's tasks have no network of their own.
+    /// The addresses of the metadata service to block. Empty if the node's tasks share the host's network.
     metadata: Vec<SocketAddr>,
     /// Whether the host is known to have such a service, so that tasks must not start without the filter.
     has_metadata: bool,

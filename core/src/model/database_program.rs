@@ -84,11 +84,7 @@ pub(super) struct Program<'a> {
 
 impl<'a> Program<'a> {
     pub(super) fn of(container: &'a ContainerSpec) -> Self {
-        let image = container.image.split('@').next().unwrap_or_default();
-        let image = image
-            .rsplit_once(':')
-            .filter(|(_, tag)| !tag.contains('/'))
-            .map_or(image, |(name, _)| name);
+        let (image, _) = container.repository_and_tag();
         let is_registry = |(host, _): &(&str, &str)| host.contains(['.', ':']);
         let image = image
             .split_once('/')

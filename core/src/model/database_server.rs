@@ -168,10 +168,8 @@ fn directories<'a>(
     let chosen = chosen(program, &known);
     let mounts = container.mounts.iter();
     let within = |database, path: &'a str| {
-        let above = mounts
-            .clone()
-            .filter_map(|mount| Some((database, mount, path_below(&mount.target, path)?)));
-        above.max_by_key(|(_, mount, _)| mount.target.len())
+        let (mount, rest) = container.innermost_mount(path)?;
+        Some((database, mount, rest))
     };
     let usual = |directory: &DataDirectory<'a>| {
         let is_data = |name: &str| {

@@ -112,6 +112,20 @@ impl DataDirectory<'_> {
 }
 
 impl ContainerSpec {
+    /// The innermost mount at or above a path, and the rest of the path.
+    pub(crate) fn innermost_mount<'a>(&'a self, path: &'a str) -> Option<(&'a Mount, &'a str)> {
+        let mounts = self.mounts.iter();
+        let above = mounts.filter_map(|mount| Some((mount, path_below(&mount.target, path)?)));
+        above.max_by_key(|(mount, _)| mount.target.len())
+    }
+
+    /// The image as it is written, without its digest.
+    pub(crate) fn repository_and_tag(&self) -> (&str, &str) {
+        let name = self.image.split('@').next().unwrap_or_default();
+        let parts = name.rsplit_once(':').filter(|(_, tag)| !tag.contains('/'));
+        parts.unwrap_or((name, "latest"))
+    }
+
     /// The database that keeps its files in one of the container's mounts.
     #[must_use]
     pub fn database_in(&self, mount: &Mount) -> Option<Database> {
@@ -150,15 +164,11 @@ impl ContainerSpec {
             let is_mysql = known.pair == Some("mariadb")
                 && (image.contains("mysql") || image.contains("percona"));
             directories.extend(paths.filter(|path| path.starts_with('/')).map(|path| {
-                let above = self
-                    .mounts
-                    .iter()
-                    .filter(|mount| path_below(&mount.target, path).is_some());
                 DataDirectory {
                     database: if is_mysql { MYSQL } else { known },
                     path,
                     is_chosen: chosen == Some(path),
-                    mount: above.max_by_key(|mount| mount.target.len()),
+                    mount: self.innermost_mount(path).map(|(mount, _)| mount),
                 }
             }));
         }

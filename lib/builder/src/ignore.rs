@@ -24,7 +24,7 @@ impl Ignored {
         Self(patterns.collect())
     }
 
-    /// Leaves out exactly this path, whatever the patterns say.
+    /// Leaves out exactly this path, regardless of the patterns.
     pub(crate) fn add_path(&mut self, path: &str) {
         self.0.push(Pattern {
             text: path.chars().flat_map(|letter| ['\\', letter]).collect(),

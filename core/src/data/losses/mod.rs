@@ -10,7 +10,7 @@
 //!
 //! | request | refused if | losses |
 //! |---|---|---|
-//! | a service is created, changed or rolled back | it discards an anonymous volume, or writes to the database of another stack | that data; two writers |
+//! | a service is created, changed or rolled back | it discards an anonymous volume, empties a database, or writes to the database of another stack | that data; two writers |
 //! | … in a preview, or next to one | the preview would write to files or a device that another service uses | |
 //! | services are created or changed, but not rolled back | a database directory gets a second server | |
 //! | a service is rebalanced | it discards an anonymous volume | |

@@ -1,6 +1,6 @@
 //! A database that would start empty, because its volume has another name, is no longer mounted, or is mounted elsewhere.
 
-use crate::model::{ContainerSpec, DatabaseServer, Mount, MountKind, ServiceSpec, path_below};
+use crate::model::{ContainerSpec, DatabaseServer, Mount, MountKind, ServiceSpec};
 use crate::state::State;
 
 const SLOT: &str = "{{.Task.Slot}}";
@@ -41,7 +41,8 @@ fn starts_empty(
     server: Option<&DatabaseServer<'_>>,
     is_new: impl Fn(&Mount) -> bool,
 ) -> bool {
-    let ([repository, tag], [new_repository, new_tag]) = (image_of(old.container), image_of(next));
+    let (repository, tag) = old.container.repository_and_tag();
+    let (new_repository, new_tag) = next.repository_and_tag();
     let is_same_version =
         repository == new_repository && major(old.database, tag) == major(old.database, new_tag);
     let chosen = next.chosen_data_directory();
@@ -51,7 +52,8 @@ fn starts_empty(
         old.directory
     );
     let place = server.map(|server| (server.mount, server.directory));
-    let place = place.or_else(|| place_of(next, chosen.unwrap_or(old_path.trim_end_matches('/'))));
+    let place =
+        place.or_else(|| next.innermost_mount(chosen.unwrap_or(old_path.trim_end_matches('/'))));
     let Some((mount, directory)) =
         place.filter(|(mount, _)| mount.kind != MountKind::Tmpfs && !mount.source.is_empty())
     else {
@@ -68,13 +70,6 @@ fn starts_empty(
             Some(_) => differs(directory, old.directory),
             None => differs(&mount.target, &old.mount.target),
         }
-}
-
-/// The innermost mount above a path, and the rest of the path.
-fn place_of<'a>(container: &'a ContainerSpec, path: &'a str) -> Option<(&'a Mount, &'a str)> {
-    let mounts = container.mounts.iter();
-    let above = mounts.filter_map(|mount| Some((mount, path_below(&mount.target, path)?)));
-    above.max_by_key(|(mount, _)| mount.target.len())
 }
 
 /// A volume for each slot that the user has named is meant to be empty, as `second_servers` advises. The others are those
@@ -112,11 +107,4 @@ fn major<'a>(database: &str, tag: &'a str) -> Vec<&'a str> {
     } else {
         vec![tag]
     }
-}
-
-/// The repository and the tag.
-fn image_of(container: &ContainerSpec) -> [&str; 2] {
-    let name = container.image.split('@').next().unwrap_or_default();
-    let parts = name.rsplit_once(':').filter(|(_, tag)| !tag.contains('/'));
-    parts.unwrap_or((name, "latest")).into()
 }
