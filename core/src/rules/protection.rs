@@ -311,7 +311,10 @@ fn protect(port: &mut PortSpec, new: &PortSpec, kept: &mut Vec<String>) -> bool 
             .get_or_insert_default()
             .trust_proxy
             .clone_from(&heir.trust_proxy);
-        kept.push(format!("the trusted proxies of port {}", port.describe()));
+        kept.push(format!(
+            "the current trust-proxy setting of port {}",
+            port.describe()
+        ));
     }
     true
 }

@@ -21,15 +21,23 @@ pub(super) fn emptied_database(
         if !has_data || !old.is_certain || old.is_cache() || !starts_empty(old, next, server, is_new) {
             return None;
         }
-        let advice = if old.mount.kind == MountKind::Bind || next.mounts.iter().any(|mount| mount.source == *had) {
-            format!("mount {had} at {target}, and change no data directory")
+        let (name, database) = (&spec.name, old.database);
+        // The other directory may have the data from before an earlier change.
+        if next.mounts.iter().any(|mount| mount.source == *had) {
+            return Some(format!(
+                "service {name} would start {database} on another data directory, which may be empty, while its data stays \
+                 in {had}: to keep the data, leave the mount at {target} and the data directory as they are; to use the other \
+                 directory, also to undo an earlier change, pass --allow-data-loss, which deletes no files there"
+            ));
+        }
+        let rename = if old.mount.kind == MountKind::Bind {
+            String::new()
         } else {
-            format!("mount a volume with the name {had} at {target} (in Compose, set name: \"{had}\" on the volume)")
+            format!(", or mount a volume with name: \"{had}\" there")
         };
         Some(format!(
-            "service {} would start an empty {}, while its data stays in {had}: to keep the data, {advice}; to start empty, \
-             pass --allow-data-loss",
-            spec.name, old.database
+            "service {name} would start an empty {database}, while its data stays in {had}: to keep the data, leave the mount \
+             at {target} as it is{rename}; to start empty, pass --allow-data-loss"
         ))
     })
 }
