@@ -8,7 +8,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// A crate's folder and the crates of the workspace that it may depend on.
-const ALLOWED: [(&str, &[&str]); 24] = [
+const ALLOWED: [(&str, &[&str]); 25] = [
     ("lib/test-support", &[]),
     ("lib/primitives", &[]),
     ("lib/removal", &[]),
@@ -32,7 +32,8 @@ const ALLOWED: [(&str, &[&str]); 24] = [
             "core", "archive", "proto", "registry", "aws", "builder", "netlink",
         ],
     ),
-    ("lb", &["netlink"]),
+    ("lb/sockets", &[]),
+    ("lb", &["netlink", "sockets"]),
     ("network/bpf", &[]),
     ("network/kernel-path", &["bpf", "netlink"]),
     ("network", &["core", "proto", "lb", "bpf", "netlink"]),
