@@ -5,20 +5,42 @@
 //! direction. This adds up with ten thousand slow readers of bulk data. Above
 //! half of the budget, connections receive in small steps. Above the whole
 //! budget, connections are reset, starting with the one that holds the most.
+//!
+//! Socket buffers and the windows of HTTP/2 let a sender deliver more bytes while the receiver takes none. They
+//! [reserve](Reservation) that much. Reservations never reset a connection: they only keep other buffers and windows from
+//! growing. Each may take a quarter of what is free, so that later connections still get a part.
 
 use std::sync::{
     Arc,
     atomic::{AtomicUsize, Ordering},
 };
 
+use crate::settings::Settings;
+
 /// Bytes to receive at a time while memory is scarce.
 const TIGHT_STEP: usize = 16 * 1024;
 
 /// The memory budget of all connections.
 #[derive(Debug)]
-pub(crate) struct Budget {
+pub struct Budget {
     limit: AtomicUsize,
     held: AtomicUsize,
+    reserved: AtomicUsize,
+}
+
+/// Memory that a sender can fill without further permission. It is released on drop.
+#[derive(Debug)]
+pub(crate) struct Reservation {
+    budget: Arc<Budget>,
+    bytes: usize,
+}
+
+/// How long the round trip to a sender is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Distance {
+    /// The sender gains little from a large buffer, so such senders share half of the budget.
+    Nearby,
+    Distant,
 }
 
 /// A share of the budget, released on drop.
@@ -33,6 +55,7 @@ impl Budget {
         Self {
             limit: AtomicUsize::new(limit),
             held: AtomicUsize::new(0),
+            reserved: AtomicUsize::new(0),
         }
     }
 
@@ -48,9 +71,10 @@ impl Budget {
     /// reset even if it were alone, and other threads would reset all of theirs meanwhile.
     pub(crate) fn step(&self) -> u32 {
         let limit = self.limit();
-        let step = match self.held() > limit / 2 {
-            true => TIGHT_STEP,
-            false => (limit / 16).max(TIGHT_STEP),
+        let step = if self.held() > limit / 2 || self.used() > limit {
+            TIGHT_STEP
+        } else {
+            (limit / 16).max(TIGHT_STEP)
         };
         u32::try_from(step).unwrap_or(u32::MAX)
     }
@@ -73,6 +97,48 @@ impl Budget {
     pub(crate) fn held(&self) -> usize {
         self.held.load(Ordering::Relaxed)
     }
+
+    fn used(&self) -> usize {
+        self.held() + self.reserved.load(Ordering::Relaxed)
+    }
+}
+
+impl Default for Budget {
+    fn default() -> Self {
+        Self::new(Settings::default().buffered())
+    }
+}
+
+impl Reservation {
+    pub(crate) fn new(budget: &Arc<Budget>) -> Self {
+        Self {
+            budget: Arc::clone(budget),
+            bytes: 0,
+        }
+    }
+
+    /// The most that this reservation should have, in view of all others.
+    pub(crate) fn allowed(&self, distance: Distance) -> usize {
+        let limit = match distance {
+            Distance::Nearby => self.budget.limit() / 2,
+            Distance::Distant => self.budget.limit(),
+        };
+        limit.saturating_sub(self.budget.used().saturating_sub(self.bytes)) / 4
+    }
+
+    #[inline]
+    pub(crate) fn set(&mut self, bytes: usize) {
+        if bytes != self.bytes {
+            let change = bytes.wrapping_sub(std::mem::replace(&mut self.bytes, bytes));
+            self.budget.reserved.fetch_add(change, Ordering::Relaxed);
+        }
+    }
+}
+
+impl Drop for Reservation {
+    fn drop(&mut self) {
+        self.set(0);
+    }
 }
 
 impl Drop for Charge {
@@ -92,6 +158,25 @@ mod tests {
             let _held = budget.charge(held_kib << 10);
             assert_eq!(budget.step(), step_kib << 10);
         }
+    }
+
+    #[test]
+    fn reservations_never_exceed_the_limit_and_nearby_senders_leave_half_of_it() {
+        let budget = Arc::new(Budget::new(4096));
+        let reserve = |distance| {
+            let mut reservation = Reservation::new(&budget);
+            let allowed = reservation.allowed(distance);
+            reservation.set(allowed);
+            assert_eq!(reservation.allowed(distance), allowed);
+            reservation
+        };
+        let nearby = [Distance::Nearby; 100].map(reserve);
+        let distant = [Distance::Distant; 100].map(reserve);
+        let bytes = [&nearby[0], &nearby[99], &distant[0], &distant[99]].map(|own| own.bytes);
+        assert_eq!((bytes, budget.used()), ([512, 0, 512, 0], 4093));
+        assert!(!budget.is_over());
+        drop((nearby, distant));
+        assert_eq!(budget.used(), 0);
     }
 
     #[test]

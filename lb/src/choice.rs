@@ -16,6 +16,7 @@ use arc_swap::ArcSwap;
 
 pub use crate::extension::Failure;
 use crate::{
+    budget::Budget,
     connection::{MAX_TRIES, Moved},
     health::Outcome,
     port::{self, Endpoint, Port, Presence, Wait, fence_removed, find_removed},
@@ -96,6 +97,12 @@ impl Chooser {
             ports: ArcSwap::default(),
             removed: Mutex::default(),
         }))
+    }
+
+    /// The balancer's memory budget, which the caller's sockets share.
+    #[must_use]
+    pub fn budget(&self) -> &Arc<Budget> {
+        &self.0.shared.budget
     }
 
     /// Replaces all services. Each listener has an address, which no socket of this crate listens

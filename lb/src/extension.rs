@@ -11,6 +11,8 @@ use tokio::{
     net::TcpStream,
 };
 
+use crate::socket_buffers::ReceiveLimit;
+
 /// Why a connect to an endpoint failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Failure {
@@ -41,6 +43,11 @@ pub trait Transport: AsyncRead + AsyncWrite + Send + Unpin {
 
     /// Lets the drop end the connection without a reset.
     fn close_in_order(&mut self);
+
+    /// The limit of the socket's buffer, if the transport applies it itself.
+    fn receive_limit(&mut self) -> Option<&mut ReceiveLimit> {
+        None
+    }
 }
 
 /// Code that shares the balancer's process.

@@ -78,6 +78,7 @@ mod target;
 mod transfer;
 mod tunnel;
 mod upstream;
+mod window;
 mod wire;
 mod worker;
 

@@ -26,7 +26,7 @@
 //! * `udp`: ports for datagrams, on another thread;
 //! * `syscall`: the engine's system calls, in which tests can inject faults;
 //! * [`proxy`]: the PROXY protocol, which carries the client's address;
-//! * `budget` and `sources`: the memory limit for all connections, and the connection limits
+//! * [`budget`] and `sources`: the memory limit for all connections, and the connection limits
 //!   for each source;
 //! * [`socket_buffers`]: the limits of kernel memory for each connection;
 //! * [`choice`]: the same choices for connections that other code of the process has accepted,
@@ -64,7 +64,7 @@ mod balancer;
 #[cfg(target_os = "linux")]
 mod bind;
 #[cfg(target_os = "linux")]
-mod budget;
+pub mod budget;
 #[cfg(target_os = "linux")]
 pub mod choice;
 #[cfg(target_os = "linux")]

@@ -99,7 +99,7 @@ impl Config {
             drain_timeout: Duration::from_secs(30),
             threads: None,
             max_connections: None,
-            max_buffered: Settings::DEFAULT_MAX_BUFFERED,
+            max_buffered: Settings::default_max_buffered(),
             per_source: SourceLimits::default(),
             silence: SilenceLimits::default(),
             access_log: None,

@@ -15,7 +15,7 @@ pub struct Settings {
     pub max_connections: Option<usize>,
     /// Maximum number of bytes that one side has sent and the other has not taken, over
     /// all connections. Above this limit, the connections that hold the most are reset.
-    /// `None`: [`Settings::DEFAULT_MAX_BUFFERED`].
+    /// `None`: [`Settings::default_max_buffered`].
     pub max_buffered: Option<usize>,
     /// Limits for each source. Connections that existed before a limit was set are not
     /// counted.
@@ -61,12 +61,22 @@ pub struct SilenceLimits {
 }
 
 impl Settings {
-    /// 256 MiB: enough for 16,384 connections with 16 KiB each that the reader has not
-    /// taken.
-    pub const DEFAULT_MAX_BUFFERED: usize = 256 << 20;
+    /// The default of [`Settings::max_buffered`]: 256 MiB, enough for 16,384 slow readers with 16 KiB each. A small host
+    /// gives a quarter of its memory.
+    #[must_use]
+    pub fn default_max_buffered() -> usize {
+        const USUAL: usize = 256 << 20;
+        #[cfg(target_os = "linux")]
+        return {
+            let system = rustix::system::sysinfo();
+            USUAL.min(system.totalram as usize / 4 * system.mem_unit as usize)
+        };
+        #[cfg(not(target_os = "linux"))]
+        USUAL
+    }
 
     pub(crate) fn buffered(&self) -> usize {
-        self.max_buffered.unwrap_or(Self::DEFAULT_MAX_BUFFERED)
+        self.max_buffered.unwrap_or_else(Self::default_max_buffered)
     }
 }
 

@@ -84,7 +84,7 @@ impl Shared {
             unanswered: Notify::new(),
             fencings: AtomicU64::new(0),
             room: Arc::new(Room::new(default_connections)),
-            budget: Arc::new(Budget::new(defaults.buffered())),
+            budget: Arc::default(),
             sources: Arc::new(Sources::new(defaults.per_source)),
             silence: ArcSwap::default(),
             access: ArcSwapOption::empty(),

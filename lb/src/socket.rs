@@ -14,10 +14,7 @@ use rustix::{
 };
 
 use crate::{
-    connection::ConnectFailure,
-    extension::Failure,
-    health::Outcome,
-    socket_buffers::{ReceiveLimit, limit_unsent},
+    connection::ConnectFailure, extension::Failure, health::Outcome, socket_buffers::limit_unsent,
     syscall,
 };
 
@@ -67,7 +64,6 @@ pub(crate) struct Socket {
     in_order: bool,
     /// See [`Opening::WithBytes`].
     holds_acknowledgements: bool,
-    receive_limit: ReceiveLimit,
 }
 
 /// How the handshake of a connect ends.
@@ -88,7 +84,6 @@ impl Socket {
             resets: true,
             in_order: false,
             holds_acknowledgements: false,
-            receive_limit: ReceiveLimit::default(),
         }
     }
 
@@ -99,7 +94,6 @@ impl Socket {
             resets: false,
             in_order: false,
             holds_acknowledgements: false,
-            receive_limit: ReceiveLimit::default(),
         }
     }
 
@@ -131,13 +125,6 @@ impl Socket {
         if std::mem::take(&mut self.holds_acknowledgements) {
             // A failure costs only time.
             let _ = sockopt::set_tcp_quickack(&self.fd, true);
-        }
-    }
-
-    /// Keeps the receive buffer within its limit.
-    pub(crate) fn note_received(&mut self, len: usize) {
-        if self.receive_limit.is_due(len) {
-            self.receive_limit.apply(&self.fd);
         }
     }
 

@@ -1,77 +1,187 @@
-//! Limits the kernel memory of a connection whose receiver has stopped reading, such as a paused video.
+//! Limits the kernel memory of connections whose receiver has stopped reading, such as paused videos and stalled uploads.
 //!
 //! The kernel fills the buffers of all sockets on the way: up to 4 MiB for sending and 6 to 32 MiB for receiving. Fixed
 //! small buffers would slow down distant peers. So only the unsent part of a send buffer is limited, and not the bytes in
-//! flight. A receive buffer grows as usual, and is fixed once it is large.
+//! flight. The kernel adapts a receive buffer as usual, and it is fixed only while it is larger than allowed:
+//!
+//! | the sender | its buffer may have |
+//! |---|---|
+//! | is nearby | [`NEARBY_BUFFER_LEN`], and its share of the [budget](crate::budget) |
+//! | is distant | its share of the budget |
+//!
+//! A buffer fills only while the process does not read it. So it is reserved from a read until the process waits for the
+//! sender again, and idle connections reserve nothing, however large their buffers are.
 
-use std::{io, os::fd::AsFd, sync::LazyLock};
+use std::{
+    io,
+    os::fd::{AsFd, BorrowedFd},
+    sync::Arc,
+    time::Duration,
+};
 
-use rustix::net::{AddressFamily, SocketType, socket, sockopt};
+use rustix::net::sockopt;
 use socket2::SockRef;
+use swarmlet_sockets::options;
+
+use crate::budget::{Budget, Distance, Reservation};
 
 /// Enough for a millisecond at 1 Gbit/s, in which the process can add more.
 const MAX_UNSENT: u32 = 128 * 1024;
-/// The receive buffer for a peer on another machine. 200 Mbit/s with a round trip of 50 ms need a window of 1.2 MiB, and
-/// the kernel may keep half of the buffer for its own data.
-const REMOTE_BUFFER_LEN: usize = 2500 * 1024;
-/// The receive buffer for a peer on this machine. A connection through the relay has this, a remote buffer, two queues of
+/// What the send queue of the other socket holds during a stall. The kernel completes the last packet, of up to 64 KiB.
+const UNSENT_LEN: usize = MAX_UNSENT as usize + 64 * 1024;
+/// Zones of a region are closer than this. [`NEARBY_BUFFER_LEN`] gives a peer at this distance at least 2 Gbit/s.
+const NEARBY_ROUND_TRIP: Duration = Duration::from_millis(5);
+/// The receive buffer for a peer on a nearby machine. The kernel may keep half of it for its own data.
+const NEARBY_BUFFER_LEN: usize = 2500 * 1024;
+/// The receive buffer for a peer on this machine. A connection through the relay has this, a nearby buffer, two queues of
 /// unsent bytes and a pipe on one host, and all of them must fit into 3 MiB.
 const LOCAL_BUFFER_LEN: usize = 256 * 1024;
-/// A receive buffer is checked after this many KiB. The kernel enlarges it only while the process reads.
-const CHECK_AFTER_KIB: u8 = 128;
-/// A receive buffer of this size is checked after every read, because one more step of growth may pass the limit.
-const NEAR_LIMIT_LEN: usize = 512 * 1024;
+/// The size with which the kernel begins. A buffer may keep it even if the budget is used up.
+const INITIAL_BUFFER_LEN: usize = 128 * 1024;
+/// The size of a buffer is checked after this many bytes. The kernel enlarges it only while the process reads.
+const CHECK_AFTER: usize = 32 * 1024;
 
-/// The value of `net.core.rmem_max` that [`ReceiveLimit`] needs. The kernel doubles what a process asks for.
-pub const NEEDED_RMEM_MAX: usize = REMOTE_BUFFER_LEN / 2;
-
-/// With a lower `net.core.rmem_max`, the kernel would fix the buffer at a size that slows down distant peers.
-static IS_ALLOWED: LazyLock<bool> = LazyLock::new(|| {
-    let granted = socket(AddressFamily::UNIX, SocketType::STREAM, None).and_then(|socket| {
-        sockopt::set_socket_recv_buffer_size(&socket, NEEDED_RMEM_MAX)?;
-        sockopt::socket_recv_buffer_size(&socket)
-    });
-    let is_refused = granted.is_ok_and(|len| len < REMOTE_BUFFER_LEN);
-    if is_refused {
-        tracing::warn!(
-            "cannot limit the receive buffers of paused connections: set net.core.rmem_max to {NEEDED_RMEM_MAX} or more, \
-             and restart the balancer"
-        );
-    }
-    !is_refused
-});
+/// The value of `net.core.rmem_max` that [`ReceiveLimit`] needs. The kernel doubles what a process asks for. With its
+/// usual value, a limited buffer has only 416 KiB, which slows down the zones of a region.
+pub const NEEDED_RMEM_MAX: usize = NEARBY_BUFFER_LEN / 2;
 
 /// Limits the receive buffer of one socket. Short connections need no system call for it.
-#[derive(Debug, Clone, Copy, Default)]
+#[derive(Debug)]
 pub struct ReceiveLimit {
-    /// Received since the last check; [`u8::MAX`] once no check is needed.
-    unchecked_kib: u8,
+    reservation: Reservation,
+    /// Bytes received since the last check.
+    unchecked: usize,
+    /// `None` until the first check.
+    buffer: Option<Box<ReceiveBuffer>>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct ReceiveBuffer {
+    len: usize,
+    distance: Distance,
+    sizing: Sizing,
+}
+
+/// Who chooses the size of a buffer.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Sizing {
+    Kernel,
+    /// The kernel had chosen `wanted`, which is not allowed.
+    Limit {
+        wanted: usize,
+    },
+    /// See [`limit_local_receive_buffer`].
+    Preset,
 }
 
 impl ReceiveLimit {
-    /// Counts a read, and returns whether [`ReceiveLimit::apply`] must follow.
-    #[inline]
-    pub fn is_due(&mut self, received: usize) -> bool {
-        if self.unchecked_kib == u8::MAX {
-            return false;
+    /// A limit for a new socket.
+    #[must_use]
+    pub fn new(budget: &Arc<Budget>) -> Self {
+        Self {
+            reservation: Reservation::new(budget),
+            unchecked: 0,
+            buffer: None,
         }
-        let kib = usize::from(self.unchecked_kib) + received.div_ceil(1024);
-        self.unchecked_kib =
-            u8::try_from(kib).map_or(CHECK_AFTER_KIB, |kib| kib.min(CHECK_AFTER_KIB));
-        self.unchecked_kib == CHECK_AFTER_KIB
     }
 
-    /// Fixes the buffer once it has reached the limit. The window of a fixed buffer stops growing, so fixing it earlier
-    /// would keep a distant peer at a small window.
-    pub fn apply(&mut self, socket: impl AsFd) {
-        self.unchecked_kib = match sockopt::socket_recv_buffer_size(&socket) {
-            Ok(..NEAR_LIMIT_LEN) => 0,
-            Ok(NEAR_LIMIT_LEN..REMOTE_BUFFER_LEN) => CHECK_AFTER_KIB,
-            _ => u8::MAX,
+    /// Call this after each read that has returned bytes. It may be the last one for a long time.
+    #[inline]
+    pub fn note_read(&mut self, socket: impl AsFd, len: usize) {
+        self.unchecked += len;
+        if self.unchecked >= CHECK_AFTER {
+            self.check(socket.as_fd());
+        } else if self
+            .buffer
+            .as_ref()
+            .is_some_and(|buffer| buffer.len > INITIAL_BUFFER_LEN)
+        {
+            self.reserve(socket.as_fd());
+        }
+    }
+
+    /// Call this when the next bytes will be read at once, or none are expected.
+    #[inline]
+    pub fn note_waiting(&mut self) {
+        self.reservation.set(0);
+    }
+
+    /// Asks the kernel for the size of the buffer, limits it, and reserves it. A failed call costs only memory or speed.
+    pub(crate) fn check(&mut self, socket: BorrowedFd<'_>) {
+        self.unchecked = 0;
+        let len = || sockopt::socket_recv_buffer_size(socket).unwrap_or(0);
+        match &mut self.buffer {
+            Some(buffer) if buffer.sizing == Sizing::Kernel => buffer.len = len(),
+            Some(_) => {}
+            None => self.buffer = Some(Box::new(ReceiveBuffer::inspect(socket, len()))),
+        }
+        self.reserve(socket);
+    }
+
+    /// The size of the buffer, if the sender is distant. The kernel keeps it at two to four times the bytes of a round trip.
+    pub(crate) fn distant_buffer_len(&self) -> Option<usize> {
+        let buffer = self.buffer.as_ref()?;
+        (buffer.distance == Distance::Distant).then_some(buffer.len)
+    }
+
+    fn reserve(&mut self, socket: BorrowedFd<'_>) {
+        let Some(buffer) = self.buffer.as_deref_mut() else {
+            return;
         };
-        if self.unchecked_kib == u8::MAX && *IS_ALLOWED {
-            // A failure costs only memory.
-            let _ = sockopt::set_socket_recv_buffer_size(&socket, NEEDED_RMEM_MAX);
+        let next = buffer.within(self.reservation.allowed(buffer.distance));
+        if next != *buffer {
+            // This also fixes the size. The kernel drops what does not fit, and the peer sends it again.
+            let _ = sockopt::set_socket_recv_buffer_size(socket, next.len / 2);
+            if next.sizing == Sizing::Kernel {
+                let _ = options::unlock_buffers(socket);
+            }
+            *buffer = next;
+        }
+        self.reservation.set(next.len + UNSENT_LEN);
+    }
+}
+
+impl ReceiveBuffer {
+    fn inspect(socket: BorrowedFd<'_>, len: usize) -> Self {
+        let round_trip = options::shortest_round_trip(socket).unwrap_or_default();
+        let is_preset = options::is_receive_buffer_locked(socket).unwrap_or(false);
+        Self {
+            len,
+            distance: if round_trip < NEARBY_ROUND_TRIP {
+                Distance::Nearby
+            } else {
+                Distance::Distant
+            },
+            sizing: if is_preset {
+                Sizing::Preset
+            } else {
+                Sizing::Kernel
+            },
+        }
+    }
+
+    /// The buffer that follows from this share of the budget. The share is rounded down to a power of two, so that not
+    /// every change of the budget costs a system call.
+    fn within(self, share: usize) -> Self {
+        let mut allowed = 1 << share.max(INITIAL_BUFFER_LEN).ilog2();
+        if self.distance == Distance::Nearby {
+            allowed = NEARBY_BUFFER_LEN.min(allowed);
+        }
+        let wanted = match self.sizing {
+            Sizing::Kernel => self.len,
+            Sizing::Limit { wanted } => wanted,
+            Sizing::Preset => return self,
+        };
+        // Back at the size that it has chosen, the kernel continues as if it had never been interrupted.
+        let (len, sizing) = if wanted <= allowed {
+            (wanted, Sizing::Kernel)
+        } else {
+            (allowed, Sizing::Limit { wanted })
+        };
+        Self {
+            len,
+            sizing,
+            ..self
         }
     }
 }
@@ -99,27 +209,83 @@ pub fn limit_local_receive_buffer(socket: impl AsFd) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use super::{Distance::*, *};
 
     #[test]
-    fn checks_follow_the_received_bytes_until_the_buffer_is_large() {
+    fn a_buffer_is_fixed_only_while_it_exceeds_its_share() {
+        let limit = |kib: usize| Sizing::Limit { wanted: kib << 10 };
+        for (distance, (kib, sizing), share_kib, expected) in [
+            (
+                Distant,
+                (32_768, Sizing::Kernel),
+                65_536,
+                (32_768, Sizing::Kernel),
+            ),
+            (
+                Distant,
+                (32_768, Sizing::Kernel),
+                5_000,
+                (4_096, limit(32_768)),
+            ),
+            (Distant, (300, Sizing::Kernel), 0, (128, limit(300))),
+            (Distant, (128, Sizing::Kernel), 0, (128, Sizing::Kernel)),
+            (Distant, (128, limit(300)), 299, (256, limit(300))),
+            (Distant, (128, limit(300)), 512, (300, Sizing::Kernel)),
+            (
+                Nearby,
+                (2_000, Sizing::Kernel),
+                65_536,
+                (2_000, Sizing::Kernel),
+            ),
+            (
+                Nearby,
+                (6_000, Sizing::Kernel),
+                65_536,
+                (2_500, limit(6_000)),
+            ),
+            (Nearby, (2_500, limit(6_000)), 65_536, (2_500, limit(6_000))),
+            (Nearby, (2_500, limit(6_000)), 600, (512, limit(6_000))),
+            (Nearby, (256, Sizing::Preset), 0, (256, Sizing::Preset)),
+        ] {
+            let buffer = ReceiveBuffer {
+                len: kib << 10,
+                distance,
+                sizing,
+            };
+            let next = buffer.within(share_kib << 10);
+            assert_eq!(
+                (next.len >> 10, next.sizing),
+                expected,
+                "{buffer:?}, {share_kib}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_buffer_shrinks_while_the_budget_is_used_up_and_then_returns_to_the_kernel() {
         let (socket, _peer) = crate::socket::pair();
-        let mut limit = ReceiveLimit::default();
-        assert_eq!(
-            [100_000, 1, 100_000].map(|len| limit.is_due(len)),
-            [false, false, true]
-        );
-        limit.apply(&socket);
-        assert!(!limit.is_due(1) && limit.is_due(usize::from(u16::MAX) << 8));
-        // A buffer below the limit is left to grow.
-        sockopt::set_socket_recv_buffer_size(&socket, REMOTE_BUFFER_LEN / 3).unwrap();
-        let len = sockopt::socket_recv_buffer_size(&socket).unwrap();
-        limit.apply(&socket);
-        assert_eq!(sockopt::socket_recv_buffer_size(&socket).unwrap(), len);
-        assert_eq!(limit.is_due(1), len >= NEAR_LIMIT_LEN);
-        sockopt::set_socket_recv_buffer_size(&socket, 4 * REMOTE_BUFFER_LEN).unwrap();
-        limit.apply(&socket);
-        assert!(sockopt::socket_recv_buffer_size(&socket).unwrap() <= REMOTE_BUFFER_LEN);
-        assert_eq!(limit.is_due(1 << 20), !*IS_ALLOWED);
+        let socket = socket.as_fd();
+        sockopt::set_socket_recv_buffer_size(socket, 200 << 10).unwrap();
+        if options::unlock_buffers(socket).is_err() {
+            return eprintln!("skipped: this kernel cannot unlock a buffer");
+        }
+        let state = || {
+            let kib = sockopt::socket_recv_buffer_size(socket).unwrap() >> 10;
+            (kib, options::is_receive_buffer_locked(socket).unwrap())
+        };
+        let budget = Arc::new(Budget::new(16 << 20));
+        let (mut limit, mut other) = (ReceiveLimit::new(&budget), Reservation::new(&budget));
+        limit.note_read(socket, CHECK_AFTER);
+        assert_eq!((state(), limit.distant_buffer_len()), ((400, false), None));
+        assert_eq!(other.allowed(Distant) >> 10, (16_384 - 400 - 192) / 4);
+        limit.note_waiting();
+        assert_eq!(other.allowed(Distant), 4 << 20);
+
+        other.set(16 << 20);
+        limit.note_read(socket, 1);
+        assert_eq!(state(), (128, true));
+        drop(other);
+        limit.note_read(socket, CHECK_AFTER);
+        assert_eq!(state(), (400, false));
     }
 }

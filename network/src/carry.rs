@@ -235,20 +235,11 @@ where
         }
     }
 
-    /// Takes as much of the present frame as has arrived, and does not wait for more. TLS returns one
-    /// record at a time: a write for each would cost far more than this copy.
+    /// Takes as much of the present frame as has arrived, and does not wait for more.
     fn poll_receive(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let mut buffer = Buffer::take(Size::fitting(self.back.frame_left));
         let wanted = buffer.len().min(self.back.frame_left);
-        let mut len = 0;
-        while len < wanted
-            && let Poll::Ready(read) = poll_read(self.link, cx, &mut buffer[len..wanted])?
-        {
-            len += read;
-        }
-        if len == 0 {
-            return Poll::Pending;
-        }
+        let len = ready!(poll_read(self.link, cx, &mut buffer[..wanted]))?;
         self.back.frame_left -= len;
         self.back.quota.note(len);
         self.back.received = Some((buffer, 0..len));

@@ -11,6 +11,7 @@ use std::time::Duration;
 use arc_swap::ArcSwapOption;
 use futures_util::future::OptionFuture;
 use rustls::ServerConfig;
+use swarmlet_lb::budget::Budget;
 use swarmlet_proto::identity::{IdentityError, PeerIdentity};
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::{TcpListener, TcpStream};
@@ -49,6 +50,7 @@ const REQUEST_TIMEOUT: Duration = MAX_IDLE_TIME.saturating_add(Duration::from_se
 pub(crate) struct Inbound {
     tables: Tables,
     datagrams: Arc<Datagrams>,
+    budget: Arc<Budget>,
     /// `None` until the node's certificate has been read.
     tls: ArcSwapOption<ServerConfig>,
     strangers: Arc<Semaphore>,
@@ -75,11 +77,13 @@ impl Inbound {
     pub(crate) fn new(
         tables: Tables,
         datagrams: Arc<Datagrams>,
+        budget: Arc<Budget>,
         retired: CancellationToken,
     ) -> Self {
         Self {
             tables,
             datagrams,
+            budget,
             tls: ArcSwapOption::empty(),
             strangers: Arc::new(Semaphore::new(MAX_STRANGERS)),
             handshakes: Mutex::default(),
@@ -183,7 +187,8 @@ impl Inbound {
         let Some(tls) = self.tls.load_full() else {
             return Ok(None);
         };
-        let socket = link::prepare(socket, link::PATIENCE).map_err(InboundError::Handshake)?;
+        let socket =
+            link::prepare(socket, link::PATIENCE, &self.budget).map_err(InboundError::Handshake)?;
         let handshake = async {
             let _turn = match &node {
                 // The semaphore is never closed.
@@ -389,7 +394,7 @@ mod tests {
         let resolver = Arc::new(Resolver::new(tables.clone()));
         let datagrams = Datagrams::new(tables.clone(), resolver, Arc::new(Links::default()));
         let retired = CancellationToken::new();
-        let inbound = Inbound::new(tables.clone(), Arc::new(datagrams), retired);
+        let inbound = Inbound::new(tables.clone(), Arc::new(datagrams), Arc::default(), retired);
         let set_peers = |addresses: &[&str]| {
             let peer = |address: &&str| Peer {
                 node: (*address).to_owned(),

@@ -17,7 +17,8 @@ use arc_swap::ArcSwap;
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 use socket2::{SockRef, TcpKeepalive};
-use swarmlet_lb::socket_buffers::limit_unsent;
+use swarmlet_lb::budget::Budget;
+use swarmlet_lb::socket_buffers::{ReceiveLimit, limit_unsent};
 use tokio::io::AsyncReadExt as _;
 use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
@@ -79,6 +80,7 @@ pub(crate) enum LinkError {
 #[derive(Default)]
 pub(crate) struct Links {
     peers: ArcSwap<HashMap<String, Arc<Peer>>>,
+    budget: Arc<Budget>,
 }
 
 /// A link that carries a connection.
@@ -95,6 +97,7 @@ struct Peer {
     node: String,
     address: SocketAddr,
     tls: Arc<ClientConfig>,
+    budget: Arc<Budget>,
     /// The link that was used last is at the end. `None` when the peer has been replaced.
     idle: Mutex<Option<Idle>>,
     /// The relay did not answer. Requests fail at once until it does.
@@ -108,6 +111,13 @@ struct Peer {
 }
 
 impl Links {
+    pub(crate) fn new(budget: Arc<Budget>) -> Self {
+        Self {
+            peers: ArcSwap::default(),
+            budget,
+        }
+    }
+
     /// Uses these relays and this identity from now on. Connections continue; idle links to
     /// relays that have changed are closed.
     pub(crate) fn update(&self, peers: &[table::Peer], tls: &Arc<ClientConfig>) {
@@ -123,6 +133,7 @@ impl Links {
                         node: listed.node.clone(),
                         address: listed.address,
                         tls: Arc::clone(tls),
+                        budget: Arc::clone(&self.budget),
                         idle: Mutex::new(Some(VecDeque::new())),
                         is_silent: AtomicBool::new(false),
                         dials: Semaphore::new(DIALS_AT_ONCE),
@@ -224,7 +235,8 @@ impl Link {
 
     /// Makes the link available for the next connection. Call this only after both directions of
     /// the last one have ended.
-    pub(crate) fn give_back(self) {
+    pub(crate) fn give_back(mut self) {
+        self.stream.receive_limit().note_waiting();
         self.peer.with_idle(|idle| {
             if idle.len() >= MAX_IDLE {
                 idle.pop_front();
@@ -319,7 +331,7 @@ impl Peer {
     async fn dial(&self) -> Result<Box<Stream>, LinkError> {
         let dialled = async {
             let socket = TcpStream::connect(self.address).await?;
-            let socket = prepare(socket, PATIENCE)?;
+            let socket = prepare(socket, PATIENCE, &self.budget)?;
             let name = ServerName::try_from(self.node.clone()).map_err(io::Error::other)?;
             let mut stream = Stream::connect(Arc::clone(&self.tls), name, socket).await?;
             match stream.read_u8().await? {
@@ -364,7 +376,11 @@ impl Peer {
 }
 
 /// Prepares a new connection between two relays. It fails once the other host has not answered for `patience`.
-pub(crate) fn prepare(socket: TcpStream, patience: Duration) -> io::Result<Watched> {
+pub(crate) fn prepare(
+    socket: TcpStream,
+    patience: Duration,
+    budget: &Arc<Budget>,
+) -> io::Result<Watched> {
     socket.set_nodelay(true)?;
     limit_unsent(&socket)?;
     let probing = patience.saturating_sub(KEEPALIVE_AFTER);
@@ -373,7 +389,11 @@ pub(crate) fn prepare(socket: TcpStream, patience: Duration) -> io::Result<Watch
         .with_interval(KEEPALIVE_INTERVAL)
         .with_retries(probing.div_duration_f32(KEEPALIVE_INTERVAL) as u32 + 1);
     SockRef::from(&socket).set_tcp_keepalive(&keepalive)?;
-    Ok(Watched::new(socket, Watchdog::new(patience)))
+    Ok(Watched::new(
+        socket,
+        Watchdog::new(patience),
+        ReceiveLimit::new(budget),
+    ))
 }
 
 #[cfg(test)]

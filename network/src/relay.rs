@@ -125,7 +125,7 @@ impl Relay {
             .ok()?;
         let tables = Tables::default();
         let resolver = Arc::new(Resolver::new(tables.clone()));
-        let links = Arc::new(Links::default());
+        let links = Arc::new(Links::new(Arc::clone(chooser.budget())));
         let datagrams = Datagrams::new(tables.clone(), Arc::clone(&resolver), Arc::clone(&links));
         let datagrams = Arc::new(datagrams);
         let max_connections = config.max_connections;
@@ -150,6 +150,7 @@ impl Relay {
             inbound: Arc::new(Inbound::new(
                 tables.clone(),
                 Arc::clone(&datagrams),
+                Arc::clone(chooser.budget()),
                 retired.clone(),
             )),
             datagrams: Arc::clone(&datagrams),

@@ -3,54 +3,80 @@
 //! The connection's window has room for many stalled uploads, so that they block no other stream. h2 does not say how
 //! much of it is filled. The estimate is what has arrived and was not passed on, at most a window for each stalled upload.
 
-use std::sync::{Arc, Mutex};
+use std::{
+    sync::{Arc, Mutex},
+    task::Context,
+};
+
+use h2::FlowControl;
 
 use super::{
     client::{Client, Share},
     lock,
+    window::StreamWindow,
+    wire::Wire,
 };
+use crate::budget::Budget;
 
-/// What a client may send ahead on one stream: 5 MB/s with a round trip of 50 ms.
-pub(super) const STREAM_WINDOW: u32 = 256 * 1024;
-/// The same for all streams of a connection. Browsers open at most 256.
-pub(super) const CONNECTION_WINDOW: u32 = 256 * STREAM_WINDOW;
-
-/// The uploads of one connection.
-#[derive(Clone, Default)]
+/// The bodies that arrive on one connection.
+#[derive(Clone)]
 pub(super) struct Backlog(Arc<Mutex<State>>);
 
-#[derive(Default)]
 struct State {
-    open: usize,
+    window: StreamWindow,
     stalled: usize,
     bytes: usize,
     share: Option<Share>,
 }
 
-/// One upload. It counts as stalled unless it waits for the client.
+/// One body. It counts as stalled unless it waits for the sender.
 pub(super) struct Entry {
     backlog: Backlog,
+    key: usize,
     is_stalled: bool,
 }
 
 impl Backlog {
-    pub(super) fn enter(&self) -> Entry {
+    pub(super) fn new(budget: &Arc<Budget>) -> Self {
+        Self(Arc::new(Mutex::new(State {
+            window: StreamWindow::new(budget),
+            stalled: 0,
+            bytes: 0,
+            share: None,
+        })))
+    }
+
+    pub(super) fn enter(&self, body: FlowControl) -> Entry {
         let mut state = lock(&self.0);
-        state.open += 1;
         state.stalled += 1;
         Entry {
             backlog: self.clone(),
+            key: state.window.insert(body),
             is_stalled: true,
+        }
+    }
+
+    /// See [`StreamWindow::adapt`].
+    pub(super) fn adapt_window(
+        &self,
+        cx: &Context<'_>,
+        wire: &Wire,
+        announce: impl FnOnce(u32) -> Result<(), h2::Error>,
+    ) {
+        if lock(&self.0)
+            .window
+            .adapt(|| wire.distant_buffer_len(), announce)
+        {
+            cx.waker().wake_by_ref();
         }
     }
 
     /// Call this after each turn of the connection, with the number of bytes that it has read.
     pub(super) fn update(&self, received: usize, client: &Arc<Client>) {
-        let windows =
-            |count: usize| (count * STREAM_WINDOW as usize).min(CONNECTION_WINDOW as usize);
         let mut state = lock(&self.0);
-        let earlier = state.bytes.min(windows(state.stalled));
-        state.bytes = (earlier + received).min(windows(state.open));
+        let window = &state.window;
+        let earlier = state.bytes.min(window.capacity(state.stalled));
+        state.bytes = (earlier + received).min(window.capacity(window.bodies()));
         // Both shares together might exceed the budget.
         state.share = None;
         state.share = (state.bytes > 0).then(|| client.charge(state.bytes));
@@ -71,9 +97,9 @@ impl Entry {
 impl Drop for Entry {
     fn drop(&mut self) {
         let mut state = lock(&self.backlog.0);
-        state.open -= 1;
+        state.window.remove(self.key);
         state.stalled -= usize::from(self.is_stalled);
-        if state.open == 0 {
+        if state.window.bodies() == 0 {
             (state.bytes, state.share) = (0, None);
         }
     }

@@ -97,7 +97,8 @@ pub(super) fn spawn(
     worker.runtime.spawn(async move {
         match TcpStream::from_std(socket) {
             Ok(socket) => {
-                let end = client.serve(front, Wire::new(Box::new(socket))).await;
+                let wire = Wire::new(Box::new(socket), &client.worker.shared.budget);
+                let end = client.serve(front, wire).await;
                 client.log(|entry| entry.note_end(end));
             }
             Err(error) => tracing::warn!(%error, "cannot register a client, resetting it"),

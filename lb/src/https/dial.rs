@@ -148,7 +148,11 @@ impl<'a> Dial<'a> {
             .await
             .map_err(ConnectError::Unreachable)?;
         transport.flush().await.map_err(ConnectError::Unreachable)?;
-        Ok(Wire::to_endpoint(transport, lease.endpoint()))
+        Ok(Wire::to_endpoint(
+            transport,
+            lease.endpoint(),
+            &self.shared.budget,
+        ))
     }
 
     async fn open_socket(

@@ -1,6 +1,7 @@
 //! A stream of HTTP/2 from a client, or to an endpoint for gRPC.
 
 use std::{
+    future::poll_fn,
     pin::Pin,
     sync::Arc,
     task::{Context, Poll, Waker, ready},
@@ -19,8 +20,10 @@ use super::{
     client::Client,
     linger::linger,
     peer::{Downstream, Peer, PeerError, Polled, Upstream},
+    window::{CONNECTION_WINDOW, INITIAL_WINDOW},
     wire::Wire,
 };
+use crate::budget::Budget;
 use crate::framing::{
     BodyLength, Fields, FramingError, MAX_HEAD_LEN, Name, Part, RequestHead, ResponseHead,
     content_length,
@@ -28,8 +31,6 @@ use crate::framing::{
 
 /// What h2 may queue for one stream.
 pub(super) const SEND_BUFFER_LEN: usize = 64 * 1024;
-/// What an endpoint may send ahead. The memory budget does not include it.
-const ENDPOINT_WINDOW: u32 = 256 * 1024;
 /// Shorter data is copied. In a queue, it would keep the whole buffer in which it has arrived.
 const SHARED_LEN: usize = 8 * 1024;
 /// The error of a call that does not fit the state of the stream.
@@ -43,14 +44,15 @@ pub(super) struct Http2Peer<Role> {
     sending: Option<SendStream<Bytes>>,
     /// Data that waits for the peer's window.
     blocked: Option<Bytes>,
-    /// Present during the upload of a client.
-    upload: Option<Entry>,
+    /// Present while a body arrives.
+    body: Option<Entry>,
 }
 
 /// The role towards an endpoint.
 pub(super) struct Caller {
     sender: SendRequest<Bytes>,
     response: Option<ResponseFuture>,
+    backlog: Backlog,
 }
 
 /// Notices the reset of a stream before its head is sent.
@@ -64,7 +66,7 @@ pub(super) fn accept(
     respond: SendResponse<Bytes>,
     backlog: &Backlog,
 ) -> (RequestHead, Http2Peer<SendResponse<Bytes>>) {
-    let (parts, stream) = request.into_parts();
+    let (parts, mut stream) = request.into_parts();
     let fields = Fields::from_map(&parts.headers);
     // h2 resets a stream whose data differs from its length.
     let length = content_length(fields.all(Name::ContentLength))
@@ -81,7 +83,8 @@ pub(super) fn accept(
         length.map_or(BodyLength::Chunked, BodyLength::Exact)
     };
     let mut peer = Http2Peer::new(respond);
-    (peer.receiving, peer.upload) = (Some(stream), (!body.is_empty()).then(|| backlog.enter()));
+    peer.body = (!body.is_empty()).then(|| backlog.enter(stream.flow_control().clone()));
+    peer.receiving = Some(stream);
     let head = RequestHead {
         method: parts.method,
         uri: parts.uri,
@@ -96,22 +99,28 @@ pub(super) fn accept(
 /// Begins HTTP/2 with an endpoint. The future runs the connection, whose errors also reach its streams.
 pub(super) async fn connect(
     wire: Wire,
+    budget: Arc<Budget>,
 ) -> Result<(impl Upstream, impl Future<Output: Send> + Send), PeerError> {
-    let (sender, connection) = h2::client::Builder::new()
-        .initial_window_size(ENDPOINT_WINDOW)
-        .initial_connection_window_size(4 * ENDPOINT_WINDOW)
+    let (sender, mut connection) = h2::client::Builder::new()
+        .initial_window_size(INITIAL_WINDOW)
+        .initial_connection_window_size(CONNECTION_WINDOW)
         .max_header_list_size(MAX_HEAD_LEN as u32)
         .max_send_buffer_size(SEND_BUFFER_LEN)
         .enable_push(false)
-        .handshake(wire)
+        .handshake(wire.clone())
         .await?;
-    Ok((
-        Http2Peer::new(Caller {
-            sender,
-            response: None,
-        }),
-        connection,
-    ))
+    let backlog = Backlog::new(&budget);
+    let caller = Caller {
+        sender,
+        response: None,
+        backlog: backlog.clone(),
+    };
+    let running = poll_fn(move |cx| {
+        let polled = Pin::new(&mut connection).poll(cx);
+        backlog.adapt_window(cx, &wire, |len| connection.set_initial_window_size(len));
+        polled
+    });
+    Ok((Http2Peer::new(caller), running))
 }
 
 impl<R> Http2Peer<R> {
@@ -121,7 +130,7 @@ impl<R> Http2Peer<R> {
             receiving: None,
             sending: None,
             blocked: None,
-            upload: None,
+            body: None,
         }
     }
 
@@ -148,7 +157,7 @@ impl Http2Peer<SendResponse<Bytes>> {
     /// Discards the rest of an upload for a while. Dropping the stream resets it, and curl 7.88 then loses a response such
     /// as 413 that has just arrived.
     pub(super) async fn linger(&mut self) {
-        if self.upload.is_some() {
+        if self.body.is_some() {
             linger(|cx| {
                 self.poll_part(cx)
                     .map(|part| matches!(part, Ok(Part::Data(_))))
@@ -161,11 +170,11 @@ impl Http2Peer<SendResponse<Bytes>> {
 impl<R: Role> Peer for Http2Peer<R> {
     fn poll_part(&mut self, cx: &mut Context<'_>) -> Polled<Part> {
         let polled = self.poll_receive(cx);
-        match (&mut self.upload, &polled) {
+        match (&mut self.body, &polled) {
             (None, _) => {}
             (Some(entry), Poll::Ready(Ok(part))) => {
                 entry.note_taken(Some(part.data().len()));
-                self.upload.take_if(|_| part.is_end());
+                self.body.take_if(|_| part.is_end());
             }
             (Some(entry), _) => entry.note_taken(None),
         }
@@ -254,12 +263,14 @@ impl Upstream for Http2Peer<Caller> {
 
     fn poll_response(&mut self, cx: &mut Context<'_>) -> Polled<ResponseHead> {
         let response = self.role.response.as_mut().ok_or(NO_STREAM)?;
-        let (parts, stream) = ready!(Pin::new(response).poll(cx))?.into_parts();
+        let (parts, mut stream) = ready!(Pin::new(response).poll(cx))?.into_parts();
         let body = if stream.is_end_stream() {
             BodyLength::Absent
         } else {
             BodyLength::Chunked
         };
+        self.body =
+            (!body.is_empty()).then(|| self.role.backlog.enter(stream.flow_control().clone()));
         (self.role.response, self.receiving) = (None, Some(stream));
         Poll::Ready(Ok(ResponseHead::new(
             parts.status,
@@ -269,7 +280,7 @@ impl Upstream for Http2Peer<Caller> {
     }
 
     fn finish(&mut self) -> &[u8] {
-        (self.receiving, self.sending, self.blocked) = (None, None, None);
+        (self.receiving, self.sending, self.blocked, self.body) = (None, None, None, None);
         &[]
     }
 

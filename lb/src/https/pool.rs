@@ -86,10 +86,10 @@ impl Link {
         key: Key,
         worker: Arc<Worker>,
     ) -> Result<Self, PeerError> {
-        let watched = wire.clone();
+        let (watched, budget) = (wire.clone(), Arc::clone(&worker.shared.budget));
         let lost = async move { until_lost(&[&watched], &worker).await };
         let (sender, watchdog): (Box<dyn Upstream>, _) = if key.1 == Version::HTTP_2 {
-            let (sender, connection) = http2::connect(wire.clone()).await?;
+            let (sender, connection) = http2::connect(wire.clone(), budget).await?;
             // The request may still have to read what has arrived before the end of the connection.
             let connection = connection.then(|_| pending());
             let task = tokio::spawn(async move {

@@ -19,7 +19,7 @@ use tokio::{
 };
 
 use super::{
-    backlog::{Backlog, CONNECTION_WINDOW, STREAM_WINDOW},
+    backlog::Backlog,
     client::Client,
     corked::Corked,
     forward::{self, Answered},
@@ -30,6 +30,7 @@ use super::{
     refusal::Refusal,
     seldom::unless,
     tunnel,
+    window::{CONNECTION_WINDOW, INITIAL_WINDOW},
     wire::{Stream, Wire, until_lost},
 };
 use crate::{access::End, framing::MAX_HEAD_LEN, proxy::Addresses, room::Permit};
@@ -206,8 +207,11 @@ impl Session {
     }
 
     async fn serve_http2(self: &Arc<Self>, stream: Stream, wire: &Wire) -> Result<(), PeerError> {
-        let (stream, backlog) = (Corked::new(stream), Backlog::default());
-        let mut served = pin!(self.accept_streams(stream.clone(), &backlog));
+        let (stream, backlog) = (
+            Corked::new(stream),
+            Backlog::new(&self.client.worker.shared.budget),
+        );
+        let mut served = pin!(self.accept_streams(stream.clone(), wire, &backlog));
         poll_fn(|cx| {
             let polled = served.as_mut().poll(cx);
             backlog.update(wire.take_received(), &self.client);
@@ -223,12 +227,13 @@ impl Session {
     async fn accept_streams(
         self: &Arc<Self>,
         stream: Corked,
+        wire: &Wire,
         backlog: &Backlog,
     ) -> Result<(), PeerError> {
         let mut connection = Box::pin(
             h2::server::Builder::new()
                 .max_concurrent_streams(MAX_STREAMS)
-                .initial_window_size(STREAM_WINDOW)
+                .initial_window_size(INITIAL_WINDOW)
                 .initial_connection_window_size(CONNECTION_WINDOW)
                 .max_header_list_size(MAX_HEAD_LEN as u32)
                 .max_send_buffer_size(http2::SEND_BUFFER_LEN)
@@ -240,7 +245,10 @@ impl Session {
             if self.is_closing() && !std::mem::replace(&mut has_sent_goaway, true) {
                 connection.graceful_shutdown();
             }
-            while let Some((request, respond)) = ready!(connection.poll_accept(cx)).transpose()? {
+            while let Poll::Ready(accepted) = connection.poll_accept(cx) {
+                let Some((request, respond)) = accepted.transpose()? else {
+                    return Poll::Ready(Ok(()));
+                };
                 let (mut head, mut peer) = http2::accept(request, respond, backlog);
                 let session = Arc::clone(self);
                 // Without the box, tokio would copy the large future several times.
@@ -258,7 +266,8 @@ impl Session {
                     }
                 }));
             }
-            Poll::Ready(Ok(()))
+            backlog.adapt_window(cx, wire, |len| connection.set_initial_window_size(len));
+            Poll::Pending
         })
         .await
     }

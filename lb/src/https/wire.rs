@@ -22,6 +22,7 @@ use tokio::{
 
 use super::{client::Client, linger::linger, lock, worker::Worker};
 use crate::{
+    budget::Budget,
     clock::CoarseInstant,
     connection::{Finding, Moved},
     delayed_reset::DelayedReset,
@@ -64,12 +65,13 @@ struct State {
     is_half_closed: bool,
     /// The kernel reports a reset only once. If a write or an inspection has taken it, a read finds an orderly end.
     has_failed: bool,
+    /// Unused if the transport has its own.
     receive_limit: ReceiveLimit,
 }
 
 impl Wire {
     /// The socket must have [`reset_when_closed`](crate::socket::reset_when_closed).
-    pub(super) fn new(socket: Box<dyn Transport>) -> Self {
+    pub(super) fn new(socket: Box<dyn Transport>, budget: &Arc<Budget>) -> Self {
         Self(Arc::new(Mutex::new(State {
             socket,
             endpoint: None,
@@ -82,13 +84,17 @@ impl Wire {
             has_answered: false,
             is_half_closed: false,
             has_failed: false,
-            receive_limit: ReceiveLimit::default(),
+            receive_limit: ReceiveLimit::new(budget),
         })))
     }
 
     /// A wire that is lost once its endpoint is fenced.
-    pub(super) fn to_endpoint(socket: Box<dyn Transport>, endpoint: &Arc<Endpoint>) -> Self {
-        let wire = Self::new(socket);
+    pub(super) fn to_endpoint(
+        socket: Box<dyn Transport>,
+        endpoint: &Arc<Endpoint>,
+        budget: &Arc<Budget>,
+    ) -> Self {
+        let wire = Self::new(socket, budget);
         lock(&wire.0).endpoint = Some(Arc::clone(endpoint));
         wire
     }
@@ -123,7 +129,14 @@ impl Wire {
 
     /// Ends the lease.
     pub(super) fn release(&self) {
-        lock(&self.0).user = None;
+        let mut state = lock(&self.0);
+        state.user = None;
+        state.receive_limit().note_waiting();
+    }
+
+    /// See [`ReceiveLimit::distant_buffer_len`].
+    pub(super) fn distant_buffer_len(&self) -> Option<usize> {
+        lock(&self.0).receive_limit().distant_buffer_len()
     }
 
     /// Whether bytes have arrived since [`Wire::lend`].
@@ -253,6 +266,12 @@ async fn until_dead_or_silent(wires: &[&Wire], worker: &Worker) {
 }
 
 impl State {
+    fn receive_limit(&mut self) -> &mut ReceiveLimit {
+        self.socket
+            .receive_limit()
+            .unwrap_or(&mut self.receive_limit)
+    }
+
     fn count(&mut self, sent: usize, received: usize) {
         self.active_at = CoarseInstant::now();
         self.received = self.received.saturating_add(received);
@@ -283,7 +302,10 @@ impl AsyncRead for Wire {
             buffer.put_slice(&state.put_back.split_to(len));
             return Poll::Ready(Ok(()));
         }
-        let read = ready!(Pin::new(&mut state.socket).poll_read(cx, buffer));
+        let Poll::Ready(read) = Pin::new(&mut state.socket).poll_read(cx, buffer) else {
+            state.receive_limit.note_waiting();
+            return Poll::Pending;
+        };
         if let (Err(error), Some((lease, _))) = (&read, &state.user)
             && error.kind() == io::ErrorKind::ConnectionReset
         {
@@ -295,9 +317,13 @@ impl AsyncRead for Wire {
         if received == 0 && room > 0 && state.has_failed {
             return Poll::Ready(Err(io::ErrorKind::ConnectionReset.into()));
         }
-        if state.receive_limit.is_due(received) {
+        if received == 0 {
+            state.receive_limit.note_waiting();
+        } else if state.socket.receive_limit().is_none() {
             let state = &mut *state;
-            state.receive_limit.apply(state.socket.socket());
+            state
+                .receive_limit
+                .note_read(state.socket.socket(), received);
         }
         state.has_answered |= received > 0;
         let is_first_end = received == 0 && room > 0 && !state.is_half_closed;

@@ -50,18 +50,10 @@ impl Framed {
         if self.received_end == Some(Ended::Reset) {
             return Poll::Ready(Err(io::ErrorKind::ConnectionReset.into()));
         }
-        // TLS returns one record at a time, and each return costs the caller a write.
-        let before = self.frame_left;
-        while let len @ 1.. = wanted.remaining().min(self.frame_left) {
-            match poll_read(link, cx, wanted.initialize_unfilled_to(len)) {
-                Poll::Ready(Ok(read)) => {
-                    wanted.advance(read);
-                    self.frame_left -= read;
-                }
-                // A link that has failed fails again.
-                _ if self.frame_left < before => break,
-                other => return other.map_ok(drop),
-            }
+        if let len @ 1.. = wanted.remaining().min(self.frame_left) {
+            let read = ready!(poll_read(link, cx, wanted.initialize_unfilled_to(len)))?;
+            wanted.advance(read);
+            self.frame_left -= read;
         }
         Poll::Ready(Ok(()))
     }

@@ -151,20 +151,6 @@ async fn bulk_arrives_unchanged_both_ways() {
 }
 
 #[tokio::test]
-async fn the_records_of_a_frame_are_written_together() {
-    let (mut client, mut socket) = tcp_pair().await;
-    client.shutdown().await.unwrap();
-    let (header, record, end) = (3000_u32.to_be_bytes(), &[7; 1000][..], &[0; 4][..]);
-    // Each read returns one part, as TLS does.
-    let parts = header.chain(record).chain(record).chain(record).chain(end);
-    let mut link = tokio::io::join(parts, tokio::io::sink());
-    let mut writes = Vec::new();
-    let ended = carry(&mut socket, &mut link, |_, written| writes.push(written));
-    assert_eq!(ended.await.unwrap(), Ended::Closed);
-    assert_eq!(writes, [3000]);
-}
-
-#[tokio::test]
 async fn bytes_do_not_wait_for_the_rest_of_their_frame() {
     let (mut client, socket) = tcp_pair().await;
     let (near, mut far) = duplex(100);

@@ -22,17 +22,21 @@ pub(crate) struct Watched {
 }
 
 impl Watched {
-    pub(super) fn new(socket: TcpStream, watchdog: Watchdog) -> Self {
+    pub(super) fn new(socket: TcpStream, watchdog: Watchdog, receive_limit: ReceiveLimit) -> Self {
         Self {
             socket,
             watchdog,
             size: Size::default(),
-            receive_limit: ReceiveLimit::default(),
+            receive_limit,
         }
     }
 
     pub(super) fn socket(&self) -> &TcpStream {
         &self.socket
+    }
+
+    pub(super) fn receive_limit(&mut self) -> &mut ReceiveLimit {
+        &mut self.receive_limit
     }
 
     /// Whether there is nothing to read, not even the end.
@@ -53,6 +57,7 @@ impl Watched {
         received: &mut Backlog,
     ) -> Poll<io::Result<usize>> {
         self.watchdog.check(&self.socket, cx)?;
+        self.receive_limit.note_waiting();
         ready!(self.socket.poll_read_ready(cx))?;
         let least = self.size.bytes().saturating_sub(received.len());
         let mut read = Poll::Pending;
@@ -63,9 +68,7 @@ impl Watched {
         })?;
         ready!(read)?;
         self.size = Size::after(len);
-        if self.receive_limit.is_due(len) {
-            self.receive_limit.apply(&self.socket);
-        }
+        self.receive_limit.note_read(&self.socket, len);
         Poll::Ready(Ok(len))
     }
 

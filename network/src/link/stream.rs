@@ -16,6 +16,7 @@ use rustls::unbuffered::{
     ConnectionState, EncodeError, EncryptError, InsufficientSizeError, UnbufferedStatus,
 };
 use rustls::{ClientConfig, CommonState, ServerConfig};
+use swarmlet_lb::socket_buffers::ReceiveLimit;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 
@@ -99,6 +100,10 @@ impl Stream {
 
     pub(crate) fn socket(&self) -> &TcpStream {
         self.socket.socket()
+    }
+
+    pub(crate) fn receive_limit(&mut self) -> &mut ReceiveLimit {
+        self.socket.receive_limit()
     }
 
     /// Whether the other side has sent nothing, not even the end.
@@ -310,15 +315,21 @@ impl AsyncRead for Stream {
         wanted: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let this = self.get_mut();
-        let unread = &mut this.bytes.unread;
-        if !unread.is_empty() || wanted.remaining() == 0 {
-            let len = unread.len().min(wanted.remaining());
-            wanted.put_slice(&unread[..len]);
-            unread.consume(len);
-            return Poll::Ready(Ok(()));
-        }
-        while !this.run(cx, Wish::Read(wanted))? && !this.has_ended {
-            ready!(this.poll_receive(cx))?;
+        let (unread, room) = (&mut this.bytes.unread, wanted.remaining());
+        let len = unread.len().min(room);
+        wanted.put_slice(&unread[..len]);
+        unread.consume(len);
+        // All records that are there, because each return costs the caller a write. The socket is read only without any:
+        // it must not seem to be awaited while the caller is stuck with these bytes.
+        while wanted.remaining() > 0 {
+            let has_bytes = wanted.remaining() < room;
+            match this.run(cx, Wish::Read(wanted)) {
+                Ok(true) => {}
+                Ok(false) if !has_bytes && !this.has_ended => ready!(this.poll_receive(cx))?,
+                Err(error) if !has_bytes => return Poll::Ready(Err(error)),
+                // A link that has failed fails again.
+                Ok(false) | Err(_) => break,
+            }
         }
         Poll::Ready(Ok(()))
     }

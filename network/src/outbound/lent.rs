@@ -6,6 +6,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use swarmlet_lb::Transport;
+use swarmlet_lb::socket_buffers::ReceiveLimit;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::sync::oneshot;
@@ -85,6 +86,10 @@ impl Transport for LentLink {
         if let Some((connection, _)) = &mut self.loan {
             connection.end = Ended::Closed;
         }
+    }
+
+    fn receive_limit(&mut self) -> Option<&mut ReceiveLimit> {
+        Some(self.parts().1.receive_limit())
     }
 }
 

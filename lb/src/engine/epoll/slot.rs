@@ -28,6 +28,7 @@ use crate::{
     room::Permit,
     select::EndpointKey,
     socket::{ConnectError, Socket},
+    socket_buffers::ReceiveLimit,
     sources::{Ticket, TooMany},
     syscall::shutdown,
 };
@@ -49,7 +50,9 @@ pub(super) struct Slot {
     /// The addresses of the connection from the client's PROXY header.
     told: Option<Box<Addresses>>,
     /// Set only if sources are limited.
-    ticket: Option<Ticket>,
+    ticket: Option<Box<Ticket>>,
+    /// For the sockets of the client and the endpoint. Set only after a large receive or a blocked send.
+    receive_limits: Option<Box<[ReceiveLimit; 2]>>,
     /// Set only if there is an access log.
     entry: Option<Box<Entry>>,
     _permit: Permit,
@@ -117,7 +120,7 @@ impl Slot {
             && let Some(peer) = client.peer()
         {
             match shared.sources.admit(peer.ip()) {
-                Ok(admitted) => ticket = admitted,
+                Ok(admitted) => ticket = admitted.map(Box::new),
                 Err(TooMany) => {
                     arrival.gate.port.count_refused();
                     if let Some(entry) = &mut entry {
@@ -138,6 +141,7 @@ impl Slot {
             tried: None,
             told: None,
             ticket,
+            receive_limits: None,
             entry,
             _permit: arrival.permit,
             traffic: Traffic::Small,

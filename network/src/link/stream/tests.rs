@@ -46,14 +46,20 @@ async fn sockets(patience: Duration) -> (Watched, TcpStream) {
     let near = TcpStream::connect(listener.local_addr().unwrap()).await;
     let (far, _) = listener.accept().await.unwrap();
     far.set_nodelay(true).unwrap();
-    (prepare(near.unwrap(), patience).unwrap(), far)
+    (
+        prepare(near.unwrap(), patience, &Arc::default()).unwrap(),
+        far,
+    )
 }
 
 /// The dialler's and the acceptor's end of a link.
 pub(in crate::link) async fn pair(patience: Duration) -> (Box<Stream>, Box<Stream>) {
     let ((client, server), (near, far)) = (configs(), sockets(patience).await);
     let near = Stream::connect(client.into(), name(), near);
-    let far = Stream::accept(server.into(), prepare(far, PATIENCE).unwrap());
+    let far = Stream::accept(
+        server.into(),
+        prepare(far, PATIENCE, &Arc::default()).unwrap(),
+    );
     tokio::try_join!(near, far).unwrap()
 }
 
@@ -100,6 +106,15 @@ async fn exchange(link: impl AsyncRead + AsyncWrite, len: usize) {
         assert!(received == bytes, "other bytes");
     };
     tokio::join!(write, read);
+}
+
+#[tokio::test]
+async fn one_read_returns_all_records_that_have_arrived() {
+    for (mut own, mut other) in mixed(Some(500)).await {
+        other.write_all(&[7; 3000]).await.unwrap();
+        other.flush().await.unwrap();
+        assert_eq!(own.read(&mut [0; 4000]).await.unwrap(), 3000);
+    }
 }
 
 #[tokio::test]
@@ -171,7 +186,10 @@ async fn a_dialler_with_an_unknown_certificate_is_refused() {
     let ((mut client, server), (near, far)) = (configs(), sockets(PATIENCE).await);
     client.client_auth_cert_resolver = configs().0.client_auth_cert_resolver;
     let near = Stream::connect(client.into(), name(), near);
-    let far = Stream::accept(server.into(), prepare(far, PATIENCE).unwrap());
+    let far = Stream::accept(
+        server.into(),
+        prepare(far, PATIENCE, &Arc::default()).unwrap(),
+    );
     let (near, far) = tokio::join!(near, far);
     assert!(far.err().unwrap().to_string().contains("certificate"));
     // In TLS 1.3, the dialler's handshake is complete before the check.

@@ -70,7 +70,11 @@ impl Slot {
         }
         self.told = told.map(Box::new);
         if let Some(told) = &self.told {
-            self.ticket = tools.shared().sources.admit(told.source.ip())?;
+            self.ticket = tools
+                .shared()
+                .sources
+                .admit(told.source.ip())?
+                .map(Box::new);
         }
         Ok(())
     }

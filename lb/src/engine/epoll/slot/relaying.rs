@@ -1,5 +1,7 @@
 //! Relays bytes between client and endpoint.
 
+use std::os::fd::AsFd;
+
 use rustix::{
     io::{Errno, retry_on_intr},
     net::{RecvFlags, SendFlags},
@@ -8,8 +10,13 @@ use rustix::{
 use super::{Slot, Tools};
 use crate::{
     connection::{Event, MAX_RECEIVE, MIN_RECEIVE, SendQueue, Side},
+    socket::Socket,
+    socket_buffers::ReceiveLimit,
     syscall::{recv, send},
 };
+
+/// After a receive of this size, the kernel may enlarge the socket's buffer.
+const LARGE_RECEIVE: usize = 16 * 1024;
 
 /// What a connection may do before others have their turn.
 pub(super) struct Turn {
@@ -131,12 +138,10 @@ impl Slot {
         drained: bool,
         tools: &mut Tools,
     ) -> u32 {
-        let source = match from {
-            Side::Client => &mut self.client,
-            Side::Endpoint => &mut self.endpoint,
-        };
-        if let Some(source) = source {
-            source.note_received(received);
+        if (received >= LARGE_RECEIVE || self.receive_limits.is_some())
+            && let Some((limit, source)) = self.receive_limit(from, tools)
+        {
+            limit.note_read(source, received);
         }
         let bytes = u32::try_from(received).unwrap_or(u32::MAX);
         let event = Event::Received {
@@ -218,7 +223,24 @@ impl Slot {
         if sent < len {
             // The kernel reports when the socket accepts more.
             self.tell(Event::SendBlocked(to), tools);
+            if let Some((limit, source)) = self.receive_limit(to.other(), tools) {
+                limit.check(source.as_fd());
+            }
+        } else if let Some(limits) = &mut self.receive_limits {
+            limits[to.other() as usize].note_waiting();
         }
+    }
+
+    fn receive_limit(&mut self, from: Side, tools: &Tools) -> Option<(&mut ReceiveLimit, &Socket)> {
+        let source = match from {
+            Side::Client => self.client.as_ref(),
+            Side::Endpoint => self.endpoint.as_ref(),
+        }?;
+        let new = || Box::new([(); 2].map(|()| ReceiveLimit::new(&tools.shared().budget)));
+        Some((
+            &mut self.receive_limits.get_or_insert_with(new)[from as usize],
+            source,
+        ))
     }
 
     /// The first message is sent at once, because nothing is unacknowledged.
