@@ -78,6 +78,8 @@ pub(crate) struct Context {
     mailboxes: Arc<[Mailbox]>,
     /// Index of this thread's mailbox.
     number: usize,
+    /// See [`Config::min_batch`](crate::run::Config::min_batch).
+    min_batch: usize,
 }
 
 /// A way to move bytes, for one thread.
@@ -103,6 +105,7 @@ impl Workers {
     pub(crate) fn start<E: Engine + 'static>(
         shared: &Arc<Shared>,
         count: usize,
+        min_batch: usize,
     ) -> io::Result<Self> {
         let mailboxes: Arc<[Mailbox]> = (0..count.max(1))
             .map(|_| Mailbox::new())
@@ -118,6 +121,7 @@ impl Workers {
                 shared: Arc::clone(shared),
                 mailboxes: Arc::clone(&mailboxes),
                 number,
+                min_batch,
             };
             // If a thread cannot be started, dropping the workers ends the threads
             // before it.

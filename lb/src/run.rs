@@ -46,6 +46,8 @@ pub struct Config {
     pub drain_timeout: Duration,
     /// Number of threads that forward. `None`: one for each core.
     pub threads: Option<usize>,
+    /// The least number of receives and sends that go to io_uring together. Fewer are faster with plain calls.
+    pub min_batch: usize,
     /// Maximum number of client connections; more wait in the kernel's queue. `None`: as many as
     /// the limit of open files allows.
     pub max_connections: Option<usize>,
@@ -98,6 +100,7 @@ impl Config {
             ingress: vec![Ipv4Addr::UNSPECIFIED.into(), Ipv6Addr::UNSPECIFIED.into()],
             drain_timeout: Duration::from_secs(30),
             threads: None,
+            min_batch: 2,
             max_connections: None,
             max_buffered: Settings::default_max_buffered(),
             per_source: SourceLimits::default(),
@@ -188,7 +191,8 @@ impl Running {
         let shared = Arc::new(Shared::new(config.timeouts, &settings, by_file_limit));
         let max_connections = shared.in_force().max_connections;
         let threads = config.threads.unwrap_or_else(cores);
-        let workers = Workers::start::<Epoll>(&shared, threads).map_err(Error::Engine)?;
+        let workers =
+            Workers::start::<Epoll>(&shared, threads, config.min_batch).map_err(Error::Engine)?;
         let workers = Arc::new(workers);
         let chooser = Chooser::new(Arc::clone(&shared));
         tracing::info!(max_connections, threads, "balancer started");

@@ -11,16 +11,47 @@ pub(crate) mod faulty;
 
 #[cfg(test)]
 pub(crate) use faulty::{
-    accept_with, connect, epoll, recv, send, shutdown, socket_with, spawn, splice_from, splice_to,
+    accept_with, connect, epoll, open_ring, recv, run_batch, send, shutdown, socket_with, spawn,
+    splice_from, splice_to,
 };
+use rustix::{
+    io::{Errno, retry_on_intr},
+    net::{RecvFlags, SendFlags},
+};
+use swarmlet_sockets::{Call, Direction};
 #[cfg(not(test))]
 pub(crate) use {
-    plain::{spawn, splice_from, splice_to},
+    plain::{open_ring, run_batch, spawn, splice_from, splice_to},
     rustix::{
         event::epoll,
         net::{accept_with, connect, recv, send, shutdown, socket_with},
     },
 };
+
+/// The result of a call. Unless a ring has completed the call, it is executed now. An interrupted call is repeated: it is
+/// not blocked, so no event would follow.
+#[inline]
+pub(crate) fn finish_call(call: &Call<'_>, buffer: &mut [u8]) -> Result<usize, Errno> {
+    let bytes = &mut buffer[call.bytes.clone()];
+    match call
+        .result
+        .map(|result| result.map_err(Errno::from_raw_os_error))
+    {
+        None | Some(Err(Errno::INTR)) => retry_on_intr(|| match call.direction {
+            Direction::Receive => Ok(recv(call.socket, &mut *bytes, RecvFlags::empty())?.0),
+            direction => send(call.socket, bytes, send_flags(direction)),
+        }),
+        Some(result) => result,
+    }
+}
+
+/// The flags with which a ring would send.
+pub(crate) fn send_flags(direction: Direction) -> SendFlags {
+    match direction {
+        Direction::SendMore => SendFlags::NOSIGNAL | SendFlags::MORE,
+        Direction::Send | Direction::Receive => SendFlags::NOSIGNAL,
+    }
+}
 
 mod plain {
     use std::{
@@ -33,6 +64,15 @@ mod plain {
         io::Result,
         pipe::{SpliceFlags, splice},
     };
+    use swarmlet_sockets::{Call, Ring};
+
+    pub(crate) fn open_ring(capacity: u32) -> io::Result<Ring> {
+        Ring::new(capacity)
+    }
+
+    pub(crate) fn run_batch(ring: &mut Ring, buffer: &mut [u8], calls: &mut [Call<'_>]) {
+        ring.run(buffer, calls);
+    }
 
     /// Moves received bytes of a socket into a pipe.
     #[inline]

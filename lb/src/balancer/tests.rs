@@ -21,7 +21,7 @@ async fn a_socket_handed_over_serves_an_address_of_another_machine() {
 
     let shared = Shared::new(Timeouts::default(), &Settings::default(), 100);
     let shared = Arc::new(shared);
-    let workers = Arc::new(Workers::start::<Epoll>(&shared, 1).unwrap());
+    let workers = Arc::new(Workers::start::<Epoll>(&shared, 1, 1).unwrap());
     let chooser = Chooser::new(Arc::clone(&shared));
     let balancer = spawn(shared, workers, chooser, Vec::new());
     balancer

@@ -6,14 +6,11 @@
 //! a connection. The connection's state machine remembers which sides are ready
 //! and asks only for operations that may succeed.
 //!
-//! Each turn of the loop handles events, then timers, then some of the queued
-//! connections with bulk data (`round.rs`). Then the thread sleeps until the next of
-//! these.
-//!
-//! Each receive is followed by its send. Reading all connections of a round first gains
-//! at most 2 %, because nine tenths of the time are spent in the kernel.
+//! Each turn of the loop notes the events, drives their connections in batches (`batch.rs`), and handles the timers and
+//! some of the queued connections with bulk data (`round.rs`). Then the thread sleeps until the next of these.
 
 mod accept;
+mod batch;
 mod buffers;
 mod pipe;
 mod round;
@@ -30,6 +27,7 @@ use rustix::{buffer::spare_capacity, event::Timespec, io::Errno};
 
 use self::{
     accept::Acceptor,
+    batch::Batches,
     round::Traffic,
     slot::Slot,
     tools::{Token, Tools},
@@ -43,7 +41,7 @@ use super::{
 use crate::{connection::Side, syscall::epoll};
 
 /// Maximum number of events to fetch at a time.
-const BATCH: usize = 256;
+const MAX_EVENTS: usize = 256;
 /// Maximum sleep in a turn of the loop after waiting for events failed.
 const PAUSE: Duration = Duration::from_millis(100);
 
@@ -51,6 +49,7 @@ const PAUSE: Duration = Duration::from_millis(100);
 pub(crate) struct Epoll {
     slots: Slab<Slot>,
     acceptor: Acceptor,
+    batches: Batches,
     tools: Tools,
     /// The value of `Shared::fencings` at the last snapshot.
     fencings: u64,
@@ -71,6 +70,7 @@ impl Engine for Epoll {
         Ok(Self {
             slots: Slab::new(),
             acceptor: Acceptor::default(),
+            batches: Batches::new(context.min_batch),
             tools: Tools::new(context, epoll),
             fencings: 0,
             has_new_fences: false,
@@ -78,7 +78,7 @@ impl Engine for Epoll {
     }
 
     fn run(&mut self) {
-        let mut events = Vec::with_capacity(BATCH);
+        let mut events = Vec::with_capacity(MAX_EVENTS);
         let mut fired = Vec::new();
         loop {
             events.clear();
@@ -102,7 +102,8 @@ impl Engine for Epoll {
                     return;
                 }
             }
-            // Not within the batch, where a new attempt would get the events of the abandoned one.
+            self.drive_ready();
+            // Not among the events, where a new attempt would get the events of the abandoned one.
             if std::mem::take(&mut self.has_new_fences) {
                 self.leave_fenced();
             }
@@ -127,8 +128,8 @@ impl Epoll {
                 slot.note_ready(side, event.flags, &self.tools);
                 if slot.traffic == Traffic::Bulk {
                     slot.queue(key, &mut self.tools);
-                } else if !slot.is_queued {
-                    self.drive(key);
+                } else if !std::mem::replace(&mut slot.is_queued, true) {
+                    self.batches.ready.push(key);
                 }
             }
         }
@@ -216,11 +217,10 @@ impl Epoll {
     }
 
     fn drive(&mut self, key: Key) {
-        let Some(slot) = self.slots.get_mut(key) else {
-            return;
-        };
-        if slot.drive(key, &mut self.tools).is_break() {
-            self.finish(key);
+        if let Some(slot) = self.slots.get(key) {
+            // Without a part of its own, a turn defers nothing.
+            let mut turn = slot.begin_turn(None, &self.tools);
+            self.advance(key, &mut turn);
         }
     }
 

@@ -96,7 +96,7 @@ impl Engine for Unlucky {
 
 #[tokio::test]
 async fn a_panic_costs_an_engine_and_no_acknowledgement() {
-    let workers = Workers::start::<Unlucky>(&shared(), 1).unwrap();
+    let workers = Workers::start::<Unlucky>(&shared(), 1, 1).unwrap();
     workers.publish(Vec::new()).await;
     assert_eq!(LIVES.load(Ordering::SeqCst), 2);
     workers.end().await;
@@ -108,7 +108,7 @@ async fn a_panic_costs_an_engine_and_no_acknowledgement() {
 async fn connections_that_last_are_spread_over_the_threads() {
     const CONNECTIONS: usize = 24;
     let shared = shared();
-    let workers = Workers::start::<Epoll>(&shared, 3).unwrap();
+    let workers = Workers::start::<Epoll>(&shared, 3, 1).unwrap();
     let endpoint = TcpListener::bind("127.0.0.1:0").unwrap();
     let (listening, address) = listening(&shared, endpoint.local_addr().unwrap());
     workers.publish(vec![listening]).await;

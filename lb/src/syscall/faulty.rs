@@ -30,6 +30,7 @@ use rustix::{
     net::{AddressFamily, Protocol, RecvFlags, SendFlags, Shutdown, SocketFlags, SocketType},
     pipe::SpliceFlags,
 };
+use swarmlet_sockets::{Direction, Ring};
 
 use super::plain;
 
@@ -48,6 +49,10 @@ pub(crate) enum Call {
     Register,
     /// Waiting for events.
     Wait,
+    /// Creating a ring of io_uring.
+    OpenRing,
+    /// Submitting receives and sends to the ring. Each of them can have its own fault as well.
+    Batch,
 }
 
 /// The effect of a fault.
@@ -217,21 +222,30 @@ fn moving<T>(
     make: impl FnOnce(usize) -> Result<T>,
 ) -> Result<T> {
     let socket = socket.as_fd();
-    let result = match strike(call) {
-        None => return make(len),
-        Some(Fault::IsShort) if call == Call::Receive && has_ended(socket) => return make(len),
-        Some(Fault::Fails(errno)) => Err(errno),
-        Some(Fault::IsInterrupted) => panic!("bytes moved by {call:?} would be lost"),
-        Some(Fault::IsShort) => {
-            let most = u64::try_from(len).unwrap_or(u64::MAX).min(5_000);
-            let random = LIFE.with_borrow_mut(|life| life.random.below(most.max(1)));
-            make(usize::try_from(random).unwrap_or(0) + usize::from(len > 0))
-        }
+    let Some(disturbed) = disturb(call, socket, len) else {
+        return make(len);
     };
+    let result = disturbed.and_then(make);
     if !matches!(result, Err(errno) if errno != Errno::AGAIN) {
         tell_again(socket);
     }
     result
+}
+
+/// The fault of a call that moves up to `len` bytes, if any: a lower length, or its error.
+fn disturb(call: Call, socket: BorrowedFd<'_>, len: usize) -> Option<Result<usize>> {
+    match strike(call)? {
+        Fault::IsShort if call == Call::Receive && has_ended(socket) => None,
+        Fault::Fails(errno) => Some(Err(errno)),
+        Fault::IsInterrupted => panic!("bytes moved by {call:?} would be lost"),
+        Fault::IsShort => {
+            let most = u64::try_from(len).unwrap_or(u64::MAX).min(5_000);
+            let random = LIFE.with_borrow_mut(|life| life.random.below(most.max(1)));
+            Some(Ok(
+                usize::try_from(random).unwrap_or(0) + usize::from(len > 0)
+            ))
+        }
+    }
 }
 
 /// Whether all bytes of the peer and its end have arrived.
@@ -290,6 +304,41 @@ pub(crate) fn send(socket: impl AsFd, bytes: &[u8], flags: SendFlags) -> Result<
     moving(Call::Send, socket, bytes.len(), |len| {
         rustix::net::send(socket, &bytes[..len], flags)
     })
+}
+
+pub(crate) fn open_ring(capacity: u32) -> std::io::Result<Ring> {
+    unless_failing(Call::OpenRing, || Ok(()))?;
+    plain::open_ring(capacity)
+}
+
+pub(crate) fn run_batch(
+    ring: &mut Ring,
+    buffer: &mut [u8],
+    calls: &mut [swarmlet_sockets::Call<'_>],
+) {
+    if strike(Call::Batch).is_some() {
+        return;
+    }
+    let mut disturbed = Vec::new();
+    for (index, call) in calls.iter_mut().enumerate() {
+        let kind = if call.direction == Direction::Receive {
+            Call::Receive
+        } else {
+            Call::Send
+        };
+        match disturb(kind, call.socket, call.bytes.len()) {
+            Some(Ok(len)) => call.bytes.end = call.bytes.start + len,
+            Some(Err(errno)) => call.result = Some(Err(errno.raw_os_error())),
+            None => continue,
+        }
+        disturbed.push(index);
+    }
+    plain::run_batch(ring, buffer, calls);
+    for call in disturbed.into_iter().map(|index| &calls[index]) {
+        if !matches!(call.result, Some(Err(errno)) if errno != Errno::AGAIN.raw_os_error()) {
+            tell_again(call.socket);
+        }
+    }
 }
 
 pub(crate) fn splice_from(

@@ -64,6 +64,9 @@ fn harmless() -> Vec<Rule> {
         Errno::NOMEM,
     ];
     rules.extend(accepting.map(|errno| fails(Call::Accept, errno, 80)));
+    if swarmlet_sockets::Ring::new(1).is_ok() {
+        rules.push(fails(Call::Batch, Errno::AGAIN, 300));
+    }
     rules
 }
 
@@ -175,8 +178,19 @@ async fn whole_talk(port: u16, key: u64, len: usize) -> std::io::Result<()> {
 
 #[tokio::test]
 async fn interruptions_short_moves_and_blocked_sockets_cost_no_byte() {
+    no_byte_is_lost(harmless()).await;
+}
+
+#[tokio::test]
+async fn batches_lose_no_byte_where_io_uring_is_refused() {
+    let mut rules = harmless();
+    rules.retain(|(call, ..)| *call != Call::Batch);
+    rules.push(fails(Call::OpenRing, Errno::PERM, 1_000));
+    no_byte_is_lost(rules).await;
+}
+
+async fn no_byte_is_lost(rules: Vec<Rule>) {
     const LEN: usize = 700_001;
-    let rules = harmless();
     let faults = Arc::new(Faults::new(seed(), rules.clone()));
     let mut mesh = start(&faults, |config| config.threads = Some(2)).await;
     let port = own_port();

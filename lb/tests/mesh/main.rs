@@ -17,6 +17,7 @@ mod hosts;
 mod https;
 mod lifecycle;
 mod local;
+mod plain_calls;
 mod policies;
 mod ports;
 mod primary;

@@ -113,6 +113,12 @@ impl Mesh {
         let directory = tempfile::tempdir().unwrap();
         let mut config = Config::new(directory.path().join("lb.sock"));
         config.ingress = vec![own_ip()];
+        // Most tests have a single connection, which would never meet the ring.
+        config.min_batch = if std::env::var_os("PLAIN_CALLS").is_some() {
+            usize::MAX
+        } else {
+            1
+        };
         adjust(&mut config);
         let run = swarmlet_lb::run_with(config.clone(), |_| extension);
         let task = tokio::spawn(run);

@@ -4,7 +4,7 @@
 //! immediately. Only the bytes that the other side does not take are copied, so
 //! an idle connection owns no buffer. Bulk data goes through a pipe instead.
 
-use std::sync::Arc;
+use std::{ops::Range, sync::Arc};
 
 use rustix::{
     io::{Errno, retry_on_intr},
@@ -15,7 +15,7 @@ use rustix::{
 use super::pipe::{Pipe, PipeFactory};
 use crate::{
     budget::{Budget, Charge},
-    connection::MAX_RECEIVE,
+    connection::{MAX_RECEIVE, MIN_RECEIVE},
     socket::Socket,
     syscall::send,
 };
@@ -26,9 +26,20 @@ const POOL: usize = 64;
 /// not leave half a megabyte allocated.
 const POOLED_LEN: usize = 128 * 1024;
 
+/// Maximum number of connections in a batch.
+pub(super) const PARTS: usize = 64;
+/// The distance between two parts. Without the odd rest, all parts would compete for the same lines of the cache.
+const PART_STRIDE: usize = MIN_RECEIVE as usize + 320;
+
+/// The part of the shared buffer for the connection with this number in a batch.
+pub(super) fn part(number: usize) -> Range<usize> {
+    let start = MAX_RECEIVE + number * PART_STRIDE;
+    start..start + MIN_RECEIVE as usize
+}
+
 /// The buffers that all connections of a thread share.
 pub(super) struct Buffers {
-    /// The shared receive buffer.
+    /// The shared receive buffer: room for one receive, and then the [parts](part). Unused pages take no memory.
     pub(super) scratch: Box<[u8]>,
     /// Boxed, because a connection stores only a pointer.
     #[allow(
@@ -60,7 +71,7 @@ enum Place {
 impl Buffers {
     pub(super) fn new(budget: Arc<Budget>) -> Self {
         Self {
-            scratch: vec![0; MAX_RECEIVE].into_boxed_slice(),
+            scratch: vec![0; part(PARTS).start].into_boxed_slice(),
             pool: Vec::new(),
             pipes: Vec::new(),
             pipe_factory: PipeFactory::default(),

@@ -4,15 +4,12 @@
 mod connecting;
 mod relaying;
 
-use std::{io, ops::ControlFlow, sync::Arc};
+use std::{io, ops::Range, sync::Arc};
 
-use rustix::{
-    event::epoll::EventFlags,
-    io::Errno,
-    net::{SendFlags, Shutdown},
-};
+use rustix::{event::epoll::EventFlags, io::Errno, net::Shutdown};
+use swarmlet_sockets::Direction;
 
-use self::relaying::Turn;
+pub(super) use self::relaying::{Transfer, Turn};
 use super::{
     buffers::Remainder,
     round::Traffic,
@@ -30,7 +27,7 @@ use crate::{
     socket::{ConnectError, Socket},
     socket_buffers::ReceiveLimit,
     sources::{Ticket, TooMany},
-    syscall::shutdown,
+    syscall::{finish_call, shutdown},
 };
 
 /// A connection of this engine. The fields are dropped in this order: the sockets before
@@ -57,7 +54,7 @@ pub(super) struct Slot {
     entry: Option<Box<Entry>>,
     _permit: Permit,
     pub(super) traffic: Traffic,
-    /// The slot is in the queue of connections that wait for their turn.
+    /// The slot waits for its turn: in the queue of bulk connections, or for this round's batches.
     pub(super) is_queued: bool,
     /// The slot is in the queue of connections with uncounted bytes.
     is_uncounted: bool,
@@ -66,6 +63,16 @@ pub(super) struct Slot {
     is_urgent: bool,
     /// Number of messages sent to the endpoint: none, one, or more.
     messages: u8,
+}
+
+/// Why [`Slot::drive`] has returned.
+pub(super) enum Progress {
+    /// The turn continues after [`Slot::complete`].
+    Deferred(Transfer),
+    /// For an event, or in the queue.
+    Waiting,
+    /// The connection has ended.
+    Over,
 }
 
 /// An idle connection takes little more memory than this. The total must stay below 256
@@ -202,36 +209,51 @@ impl Slot {
         self.tell(Event::Timer, tools);
     }
 
-    /// Runs the state machine until it blocks or uses up its quota. Returns `Break` when
-    /// the connection is over.
-    pub(super) fn drive(&mut self, key: Key, tools: &mut Tools) -> ControlFlow<()> {
-        let given = tools.round.turn(self.traffic);
-        let mut turn = Turn::new(given);
-        let flow = self.take_turn(key, &mut turn, tools);
-        self.traffic = tools.round.note(self.traffic, given - turn.left);
-        flow
+    /// Begins a turn, with its own part of the shared buffer if it belongs to a batch.
+    pub(super) fn begin_turn(&self, part: Option<Range<usize>>, tools: &Tools) -> Turn {
+        Turn::new(tools.round.turn(self.traffic), part)
     }
 
-    fn take_turn(&mut self, key: Key, turn: &mut Turn, tools: &mut Tools) -> ControlFlow<()> {
-        while let Some(operation) = self.machine.next(tools.now_ms, &tools.limits) {
+    /// Runs the state machine until it blocks, uses up its quota, or needs a transfer that can wait for a batch.
+    pub(super) fn drive(&mut self, key: Key, turn: &mut Turn, tools: &mut Tools) -> Progress {
+        loop {
+            match self.operate(key, turn, tools) {
+                Progress::Deferred(transfer) if turn.may_defer(&transfer) => {
+                    return Progress::Deferred(transfer);
+                }
+                Progress::Deferred(transfer) => {
+                    let result = finish_call(&self.call(&transfer), &mut tools.buffers.scratch);
+                    self.complete(&transfer, result, turn, tools);
+                }
+                end => {
+                    self.traffic = tools.round.note(self.traffic, turn.given - turn.left);
+                    return end;
+                }
+            }
+        }
+    }
+
+    /// Executes operations up to the next transfer.
+    fn operate(&mut self, key: Key, turn: &mut Turn, tools: &mut Tools) -> Progress {
+        while !turn.is_over() {
+            let Some(operation) = self.machine.next(tools.now_ms, &tools.limits) else {
+                return Progress::Waiting;
+            };
+            let mut transfer = None;
             match operation {
                 Operation::ReceiveHeader => self.receive_header(tools),
                 Operation::Connect => self.connect(key, tools),
                 Operation::Abandon(failure) => self.abandon(failure, tools),
                 Operation::Wait => self.wait(tools),
                 Operation::Receive { from, limit } => {
-                    self.receive(from, limit, turn, tools);
                     self.note_uncounted(key, tools);
+                    transfer = self.receive(from, limit, turn, tools);
                 }
-                Operation::Send { to } => {
-                    self.send(to, SendFlags::NOSIGNAL, turn, tools);
-                }
+                Operation::Send { to } => transfer = self.send(to, Direction::Send, turn, tools),
+                // Delayed, if possible, so that the next bytes can go out in the same packet. The kernel sends the delayed
+                // bytes at the latest with the FIN or the close.
                 Operation::SendLast { to } => {
-                    // Delayed, if possible, so that the next bytes can go out in the same
-                    // packet. The kernel sends the delayed bytes at the latest with the
-                    // FIN or the close.
-                    let flags = SendFlags::NOSIGNAL | SendFlags::MORE;
-                    self.send(to, flags, turn, tools);
+                    transfer = self.send(to, Direction::SendMore, turn, tools)
                 }
                 Operation::ShutDown(side) => self.shut_down(side, tools),
                 Operation::Settle => self.settle(tools),
@@ -240,7 +262,7 @@ impl Slot {
                 Operation::InspectQueue(side) => self.inspect_queue(side, tools),
                 Operation::Close => {
                     self.close();
-                    return ControlFlow::Break(());
+                    return Progress::Over;
                 }
                 Operation::Reset => {
                     if !self.machine.was_tried() {
@@ -251,15 +273,15 @@ impl Slot {
                         self.note_end(End::Unserved);
                     }
                     self.count();
-                    return ControlFlow::Break(());
+                    return Progress::Over;
                 }
             }
-            if turn.is_over() {
-                self.queue(key, tools);
-                break;
+            if let Some(transfer) = transfer {
+                return Progress::Deferred(transfer);
             }
         }
-        ControlFlow::Continue(())
+        self.queue(key, tools);
+        Progress::Waiting
     }
 
     // === the end ===

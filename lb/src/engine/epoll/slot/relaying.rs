@@ -1,39 +1,50 @@
 //! Relays bytes between client and endpoint.
 
-use std::os::fd::AsFd;
+use std::{ops::Range, os::fd::AsFd};
 
-use rustix::{
-    io::{Errno, retry_on_intr},
-    net::{RecvFlags, SendFlags},
-};
+use rustix::{io::Errno, net::SendFlags};
+use swarmlet_sockets::{Call, Direction};
 
 use super::{Slot, Tools};
 use crate::{
     connection::{Event, MAX_RECEIVE, MIN_RECEIVE, SendQueue, Side},
     socket::Socket,
     socket_buffers::ReceiveLimit,
-    syscall::{recv, send},
+    syscall::send_flags,
 };
 
 /// After a receive of this size, the kernel may enlarge the socket's buffer.
 const LARGE_RECEIVE: usize = 16 * 1024;
 
 /// What a connection may do before others have their turn.
-pub(super) struct Turn {
+pub(in crate::engine::epoll) struct Turn {
+    pub(super) given: u32,
     /// Number of bytes that it may still receive.
     pub(super) left: u32,
-    /// Number of bytes in the shared buffer. The state machine asks to send them
-    /// before it receives anything else.
-    fresh: u32,
+    /// The part of the shared buffer that only this turn uses. Transfers in it can wait for a batch.
+    part: Option<Range<usize>>,
+    /// The received bytes in the shared buffer. The state machine asks to send them before it receives anything else.
+    fresh: Range<usize>,
     /// The shared buffer or a pipe holds unsent bytes.
     unsent: bool,
 }
 
+/// A receive into the shared buffer, or a send from it. [`Slot::complete`] takes its result.
+pub(in crate::engine::epoll) struct Transfer {
+    side: Side,
+    direction: Direction,
+    bytes: Range<usize>,
+    /// For a receive: where the bytes begin that must be sent before the received ones.
+    held_from: usize,
+}
+
 impl Turn {
-    pub(super) fn new(left: u32) -> Self {
+    pub(super) fn new(given: u32, part: Option<Range<usize>>) -> Self {
         Self {
-            left,
-            fresh: 0,
+            given,
+            left: given,
+            part,
+            fresh: 0..0,
             unsent: false,
         }
     }
@@ -43,31 +54,88 @@ impl Turn {
     pub(super) fn is_over(&self) -> bool {
         self.left == 0 && !self.unsent
     }
+
+    /// Whether other connections may use the shared buffer before this transfer is complete.
+    pub(super) fn may_defer(&self, transfer: &Transfer) -> bool {
+        self.part
+            .as_ref()
+            .is_some_and(|part| part.contains(&transfer.bytes.start))
+    }
+
+    fn note_received(&mut self, received: u32) {
+        self.left = self.left.saturating_sub(received);
+        if received >= MIN_RECEIVE && self.left < MIN_RECEIVE {
+            // A short receive would look like the end of the bulk data.
+            self.left = 0;
+        }
+        self.unsent = received > 0;
+    }
 }
 
 impl Slot {
-    /// Receives into a pipe, or into the shared buffer after the bytes that must
-    /// be sent first.
-    pub(super) fn receive(&mut self, from: Side, limit: u32, turn: &mut Turn, tools: &mut Tools) {
+    /// Receives into a pipe, or prepares a receive into the shared buffer after the bytes that must be sent first.
+    pub(super) fn receive(
+        &mut self,
+        from: Side,
+        limit: u32,
+        turn: &mut Turn,
+        tools: &mut Tools,
+    ) -> Option<Transfer> {
         let step = tools.shared().budget.step();
         // With urgent bytes, the two ways of receiving differ.
-        let is_for_pipe = limit as usize == MAX_RECEIVE && step > limit && !self.is_urgent;
-        let piped = if is_for_pipe {
-            self.receive_into_pipe(from, turn.left, tools)
-        } else {
-            None
-        };
-        let received = piped.unwrap_or_else(|| {
-            let limit = limit.min(turn.left).min(step);
-            turn.fresh = self.receive_into_memory(from, limit, tools);
-            turn.fresh
-        });
-        turn.left = turn.left.saturating_sub(received);
-        if received >= MIN_RECEIVE && turn.left < MIN_RECEIVE {
-            // A short receive would look like the end of the bulk data.
-            turn.left = 0;
+        if limit as usize == MAX_RECEIVE
+            && step > limit
+            && !self.is_urgent
+            && let Some(received) = self.receive_into_pipe(from, turn.left, tools)
+        {
+            turn.note_received(received);
+            return None;
         }
-        turn.unsent = received > 0;
+        let (room, held) = match self.remainder(from.other()) {
+            Some(remainder) => (
+                0..MAX_RECEIVE,
+                remainder.copy_to(&mut tools.buffers.scratch),
+            ),
+            None => (turn.part.clone().unwrap_or(0..MAX_RECEIVE), 0),
+        };
+        let start = room.start + held;
+        let asked = limit.min(turn.left).min(step) as usize;
+        Some(Transfer {
+            side: from,
+            direction: Direction::Receive,
+            bytes: start..room.end.min(start + asked),
+            held_from: room.start,
+        })
+    }
+
+    /// The system call for a transfer. It has a result already if the socket is gone.
+    pub(in crate::engine::epoll) fn call(&self, transfer: &Transfer) -> Call<'_> {
+        let socket = self.socket(transfer.side);
+        Call {
+            socket: socket.unwrap_or_else(|| self.client()).as_fd(),
+            direction: transfer.direction,
+            bytes: transfer.bytes.clone(),
+            result: socket
+                .is_none()
+                .then_some(Err(Errno::NOTCONN.raw_os_error())),
+        }
+    }
+
+    /// Reports the result of a transfer to the state machine.
+    pub(in crate::engine::epoll) fn complete(
+        &mut self,
+        transfer: &Transfer,
+        result: Result<usize, Errno>,
+        turn: &mut Turn,
+        tools: &mut Tools,
+    ) {
+        if transfer.direction == Direction::Receive {
+            turn.fresh = self.complete_receive(transfer, result, tools);
+            turn.note_received(u32::try_from(turn.fresh.len()).unwrap_or(u32::MAX));
+        } else {
+            self.complete_send(transfer, result, tools);
+            self.end_send(transfer.side, turn);
+        }
     }
 
     /// Returns `None` if the caller must receive into memory instead.
@@ -91,19 +159,16 @@ impl Slot {
         }
     }
 
-    fn receive_into_memory(&mut self, from: Side, limit: u32, tools: &mut Tools) -> u32 {
-        let scratch = &mut *tools.buffers.scratch;
-        let first = match self.remainder(from.other()) {
-            Some(remainder) => remainder.copy_to(scratch),
-            None => 0,
-        };
-        let asked = (limit as usize).min(scratch.len() - first);
-        let Some(source) = self.socket(from) else {
-            return 0;
-        };
-        let buffer = &mut scratch[first..first + asked];
-        let received = match retry_on_intr(|| recv(source, &mut *buffer, RecvFlags::empty())) {
-            Ok((0, _)) => {
+    /// Returns the bytes of the shared buffer that must be sent now.
+    fn complete_receive(
+        &mut self,
+        transfer: &Transfer,
+        result: Result<usize, Errno>,
+        tools: &mut Tools,
+    ) -> Range<usize> {
+        let from = transfer.side;
+        match result {
+            Ok(0) => {
                 if let Some(lease) = &self.lease
                     && from == Side::Endpoint
                     && !self.machine.has_client_hung_up()
@@ -111,23 +176,18 @@ impl Slot {
                     lease.note_endpoint_end();
                 }
                 self.tell(Event::Ended(from), tools);
-                return 0;
             }
-            Ok((received, _)) => received,
-            Err(Errno::AGAIN) => {
-                self.tell(Event::ReceiveBlocked(from), tools);
-                return 0;
+            Ok(received) => {
+                // The remainder, if any, is now in the shared buffer.
+                *self.remainder(from.other()) = None;
+                let drained = received < transfer.bytes.len() && !self.is_urgent;
+                self.tell_received(from, received, drained, tools);
+                return transfer.held_from..transfer.bytes.start + received;
             }
-            Err(error) => {
-                self.fail_to_receive(from, error, tools);
-                return 0;
-            }
-        };
-        // The remainder, if any, is now in the shared buffer.
-        *self.remainder(from.other()) = None;
-        let drained = received < asked && !self.is_urgent;
-        let bytes = self.tell_received(from, received, drained, tools);
-        bytes + u32::try_from(first).unwrap_or(u32::MAX)
+            Err(Errno::AGAIN) => self.tell(Event::ReceiveBlocked(from), tools),
+            Err(error) => self.fail_to_receive(from, error, tools),
+        }
+        0..0
     }
 
     /// Reports the received bytes to the state machine and returns their number.
@@ -153,13 +213,32 @@ impl Slot {
         bytes
     }
 
-    /// Sends the bytes in the shared buffer or, if it is empty, the kept
-    /// remainder.
-    pub(super) fn send(&mut self, to: Side, flags: SendFlags, turn: &mut Turn, tools: &mut Tools) {
-        match std::mem::take(&mut turn.fresh) {
-            0 => self.send_remainder(to, flags, tools),
-            fresh => self.send_fresh(to, fresh as usize, flags, tools),
+    /// Prepares the send of the bytes in the shared buffer or, if there are none, sends the kept remainder.
+    pub(super) fn send(
+        &mut self,
+        to: Side,
+        direction: Direction,
+        turn: &mut Turn,
+        tools: &mut Tools,
+    ) -> Option<Transfer> {
+        let bytes = std::mem::take(&mut turn.fresh);
+        if bytes.is_empty() {
+            self.send_remainder(to, send_flags(direction), tools);
+            self.end_send(to, turn);
+            return None;
         }
+        if to == Side::Endpoint {
+            self.note_message(tools);
+        }
+        Some(Transfer {
+            side: to,
+            direction,
+            held_from: bytes.start,
+            bytes,
+        })
+    }
+
+    fn end_send(&mut self, to: Side, turn: &mut Turn) {
         turn.unsent = false;
         if self
             .lease
@@ -170,26 +249,23 @@ impl Slot {
         }
     }
 
-    fn send_fresh(&mut self, to: Side, len: usize, flags: SendFlags, tools: &mut Tools) {
-        if to == Side::Endpoint {
-            self.note_message(tools);
-        }
-        let Some(sink) = self.socket(to) else {
-            return;
-        };
-        let bytes = &tools.buffers.scratch[..len];
-        // An interrupted call is retried here: it is not blocked, so no event
-        // would follow.
-        let sent = match retry_on_intr(|| send(sink, bytes, flags)) {
+    fn complete_send(
+        &mut self,
+        transfer: &Transfer,
+        result: Result<usize, Errno>,
+        tools: &mut Tools,
+    ) {
+        let (to, bytes) = (transfer.side, &transfer.bytes);
+        let sent = match result {
             Ok(sent) => sent,
             Err(Errno::AGAIN) => 0,
             Err(error) => return self.fail_to_send(to, error, tools),
         };
-        if sent < len {
-            let remainder = tools.buffers.keep(sent, len);
+        if sent < bytes.len() {
+            let remainder = tools.buffers.keep(bytes.start + sent, bytes.end);
             *self.remainder(to) = Some(remainder);
         }
-        self.note_sent(to, sent, len, tools);
+        self.note_sent(to, sent, bytes.len(), tools);
         if to == Side::Endpoint
             && let Some(endpoint) = &mut self.endpoint
         {
