@@ -28,7 +28,7 @@ pub(crate) fn reuse_time_wait() {
     }
 }
 
-/// Raises `net.core.rmem_max`, so that the balancer can limit its receive buffers without slowing down distant peers.
+/// Raises `net.core.rmem_max`, so that the balancer can limit its receive buffers without slowing down other zones.
 pub(crate) fn allow_receive_buffers() {
     let current = fs::read_to_string(RMEM_MAX).ok();
     let current = current.and_then(|text| text.trim().parse::<usize>().ok());
@@ -39,7 +39,7 @@ pub(crate) fn allow_receive_buffers() {
         Ok(()) => tracing::info!(before, "raised net.core.rmem_max to {NEEDED_RMEM_MAX}"),
         Err(error) => tracing::warn!(
             %error,
-            "cannot raise net.core.rmem_max to {NEEDED_RMEM_MAX}: paused downloads can use more kernel memory"
+            "cannot raise net.core.rmem_max to {NEEDED_RMEM_MAX}: large transfers between zones can be slower"
         ),
     }
 }

@@ -2,6 +2,8 @@
 //!
 //! The connection's window has room for many stalled uploads, so that they block no other stream. h2 does not say how
 //! much of it is filled. The estimate is what has arrived and was not passed on, at most a window for each stalled upload.
+//!
+//! Connections to endpoints use only the [window](super::window).
 
 use std::{
     sync::{Arc, Mutex},

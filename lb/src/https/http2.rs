@@ -33,6 +33,8 @@ use crate::framing::{
 pub(super) const SEND_BUFFER_LEN: usize = 64 * 1024;
 /// Shorter data is copied. In a queue, it would keep the whole buffer in which it has arrived.
 const SHARED_LEN: usize = 8 * 1024;
+/// Frames are joined until they have this length.
+const JOINED_LEN: usize = 48 * 1024;
 /// The error of a call that does not fit the state of the stream.
 const NO_STREAM: PeerError = PeerError::Http2(None);
 
@@ -137,6 +139,7 @@ impl<R> Http2Peer<R> {
     fn poll_receive(&mut self, cx: &mut Context<'_>) -> Polled<Part> {
         let stream = self.receiving.as_mut().ok_or(NO_STREAM)?;
         if let Some(data) = ready!(stream.poll_data(cx)).transpose()? {
+            let data = join_arrived(data, stream, cx);
             // This fails only for more bytes than were received.
             let _ = stream.flow_control().release_capacity(data.len());
             return Poll::Ready(Ok(if stream.is_end_stream() {
@@ -151,6 +154,23 @@ impl<R> Http2Peer<R> {
             None => Err(FramingError::Incomplete.into()),
         })
     }
+}
+
+/// Appends the frames that have arrived after a large one. A write for each would cost more than this copy.
+fn join_arrived(first: Bytes, stream: &mut RecvStream, cx: &mut Context<'_>) -> Bytes {
+    let (mut len, mut rest) = (first.len(), Vec::new());
+    // An end or an error is reported again by the next poll.
+    while (SHARED_LEN..JOINED_LEN).contains(&len)
+        && let Poll::Ready(Some(Ok(next))) = stream.poll_data(cx)
+    {
+        len += next.len();
+        rest.push(next);
+    }
+    if rest.is_empty() {
+        return first;
+    }
+    rest.insert(0, first);
+    rest.concat().into()
 }
 
 impl Http2Peer<SendResponse<Bytes>> {

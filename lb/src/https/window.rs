@@ -95,10 +95,10 @@ impl StreamWindow {
     }
 }
 
-/// Twice the buffer, because h2 renews a window only when a third of it is used. The windows of all bodies leave half of
-/// the connection's window to later ones.
+/// Four times the buffer, because the sender doubles its rate with each round trip, and learns of a window one later. The
+/// windows of all bodies leave half of the connection's window to later ones.
 fn window_len(distant_buffer_len: Option<usize>, share: usize, bodies: usize) -> u32 {
-    let wanted = (2 * distant_buffer_len.unwrap_or(0)).next_power_of_two();
+    let wanted = (4 * distant_buffer_len.unwrap_or(0)).next_power_of_two();
     let allowed = share.min(CONNECTION_WINDOW as usize / 2) / bodies;
     1 << wanted.min(allowed).max(INITIAL_WINDOW as usize).ilog2()
 }
@@ -111,8 +111,8 @@ mod tests {
     fn the_window_follows_the_buffer_of_a_distant_peer_within_its_share() {
         for (buffer_kib, share_kib, bodies, expected_kib) in [
             (None, 65_536, 1, 256),
-            (Some(128), 65_536, 1, 256),
-            (Some(700), 65_536, 1, 2_048),
+            (Some(128), 65_536, 1, 512),
+            (Some(700), 65_536, 1, 4_096),
             (Some(32_768), 65_536, 1, 32_768),
             (Some(32_768), 65_536, 3, 8_192),
             (Some(32_768), 65_536, 1_000, 256),
@@ -166,7 +166,7 @@ mod tests {
                     body.flow_control().release_capacity(len).unwrap();
                     received += len;
                 }
-                let buffer_len = || (received < 1 << 20).then_some(8 << 20);
+                let buffer_len = || (received < 1 << 20).then_some(4 << 20);
                 if window.adapt(buffer_len, |len| connection.set_initial_window_size(len)) {
                     cx.waker().wake_by_ref();
                 }

@@ -27,7 +27,8 @@ pub(crate) struct BalancerFlags {
     pub(crate) lb_max_connections: Option<usize>,
     /// Maximum memory for data buffered for slow receivers [default: 256m]
     ///
-    /// Above this limit, the connections with the most buffered data are reset.
+    /// On a small host, the default is a quarter of its memory. At this limit, no buffer grows any more. If the balancer itself
+    /// holds more, the connections with the most buffered data are reset.
     #[arg(
         long,
         env = "SWARMLET_LB_MAX_BUFFERED",
