@@ -458,9 +458,10 @@ pub fn describe(
     })
 }
 
-/// The features that specifications currently use.
+/// The features that specifications currently use, and that some node may lack.
 pub(crate) fn in_use(state: &State, features: &[Feature]) -> Vec<Gate> {
-    let gates = Gate::all(features);
+    let oldest = state.nodes().map(|node| node.description.schema).min();
+    let gates = Gate::all(features).filter(|gate| Some(gate.schema()) > oldest);
     gates.filter(|gate| gate.is_in_use(state)).collect()
 }
 

@@ -6,6 +6,7 @@ mod load;
 mod mark;
 mod notifier;
 mod operations;
+mod services;
 mod stacks;
 mod tasks;
 mod volumes;
@@ -23,6 +24,7 @@ use crate::model::{
 
 pub(crate) use load::{Load, host_ports};
 pub use mark::Mark;
+use services::Services;
 use tasks::Tasks;
 
 /// The state that all managers agree on.
@@ -48,7 +50,7 @@ pub struct State {
     /// By name.
     pub(crate) certificates: BTreeMap<String, Arc<Certificate>>,
     pub(crate) backup_schedule: Option<Arc<BackupSchedule>>,
-    pub(crate) services: BTreeMap<ServiceId, Arc<Service>>,
+    pub(crate) services: Services,
     pub(crate) deployments: BTreeMap<DeploymentId, Arc<Deployment>>,
     pub(crate) staged: BTreeMap<DeploymentId, Arc<Staged>>,
     pub(crate) stacks: BTreeMap<DeploymentId, Arc<crate::model::StackInstance>>,
@@ -77,12 +79,11 @@ impl State {
                 .into_iter()
                 .map(|network| (network.id.clone(), Arc::new(network)))
                 .collect(),
-            services: services
-                .into_iter()
-                .map(|s| (s.id.clone(), Arc::new(s)))
-                .collect(),
             ..Self::default()
         };
+        for service in services {
+            state.services.insert(service.id.clone(), Arc::new(service));
+        }
         for task in tasks {
             state.put_task(Arc::new(task));
         }
@@ -310,8 +311,7 @@ impl State {
     /// Finds a service by name. A service that is being removed is not found: its name is already free.
     #[must_use]
     pub fn service_named(&self, name: &str) -> Option<&Service> {
-        self.services()
-            .find(|service| service.spec.name == name && !service.removing)
+        self.services.named(name).find(|service| !service.removing)
     }
 
     /// The tasks of a service, ordered by slot and identifier.
@@ -354,9 +354,11 @@ impl State {
         }
     }
 
-    /// Describes an index or a sum that does not match the tasks. Any such difference is a bug.
+    /// Describes an index or a sum that does not match its objects. Any such difference is a bug.
     pub(crate) fn disagreement(&self) -> Option<String> {
-        self.tasks.disagreement()
+        self.tasks
+            .disagreement()
+            .or_else(|| self.services.disagreement())
     }
 
     /// A service, to be changed in place.

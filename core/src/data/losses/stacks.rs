@@ -10,6 +10,7 @@
 //!
 //! A second server of a database is refused with or without a claim (`second_servers`).
 
+use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Loss, LossKind, Refusal, RefusalKind};
@@ -62,7 +63,11 @@ fn assess_writers(state: &State, own: &[(Storage, Writer<'_>)]) -> Result<Vec<Lo
     if own.is_empty() {
         return Ok(Vec::new());
     }
-    let (all, mut losses) = (all_writers(state), BTreeMap::new());
+    let wanted = BTreeSet::from_iter(own.iter().map(|(storage, _)| storage));
+    let (all, mut losses) = (
+        all_writers(state, |storage| wanted.contains(storage)),
+        BTreeMap::new(),
+    );
     let mut tolerated = BTreeSet::new();
     for (storage, writer) in own {
         let others = all.get(storage).map_or(&[][..], Vec::as_slice);
@@ -110,7 +115,7 @@ fn assess_writers(state: &State, own: &[(Storage, Writer<'_>)]) -> Result<Vec<Lo
 
 /// The service, a sentence and a remedy for each database whose files another stack claims.
 pub(crate) fn shared_databases(state: &State) -> Vec<(&str, String, &'static str)> {
-    let (all, mut found) = (all_writers(state), BTreeMap::new());
+    let (all, mut found) = (all_writers(state, |_| true), BTreeMap::new());
     for (storage, writers) in &all {
         for database in writers.iter().filter(|it| it.is_database_of_stack()) {
             let mut claims = writers.iter().filter(|writer| writer.is_claim);
@@ -188,9 +193,12 @@ fn remedy(storage: &Storage) -> &'static str {
     }
 }
 
-fn all_writers(state: &State) -> BTreeMap<Storage, Vec<Writer<'_>>> {
+fn all_writers(
+    state: &State,
+    is_wanted: impl Fn(&Storage) -> bool,
+) -> BTreeMap<Storage, Vec<Writer<'_>>> {
     let mut all = BTreeMap::<_, Vec<_>>::new();
-    for (storage, writer) in possible_specs(state).flat_map(writers) {
+    for (storage, writer) in possible_specs(state).flat_map(|spec| writers_of(spec, &is_wanted)) {
         all.entry(storage).or_default().push(writer);
     }
     all
@@ -221,8 +229,15 @@ pub(super) fn possible_specs(state: &State) -> impl Iterator<Item = &ServiceSpec
 }
 
 fn writers(spec: &ServiceSpec) -> Vec<(Storage, Writer<'_>)> {
+    writers_of(spec, |_| true)
+}
+
+fn writers_of(
+    spec: &ServiceSpec,
+    is_wanted: impl Fn(&Storage) -> bool,
+) -> Vec<(Storage, Writer<'_>)> {
     let stack = spec.labels.get(NAMESPACE_LABEL);
-    let (databases, mut writers) = (spec.databases(), Vec::new());
+    let (databases, mut writers) = (LazyCell::new(|| spec.databases()), Vec::new());
     for mount in spec.task.written_data() {
         let slots = spec
             .mode
@@ -230,18 +245,22 @@ fn writers(spec: &ServiceSpec) -> Vec<(Storage, Writer<'_>)> {
             .filter(|_| mount.is_per_slot())
             .unwrap_or(1);
         let sources = (1..=slots.clamp(1, MAX_SLOTS)).flat_map(|slot| sources(spec, mount, slot));
-        writers.extend(sources.filter(|source| !source.is_per_task).map(|source| {
-            let writer = Writer {
-                stack: stack.map_or("", String::as_str),
-                spec,
-                mount,
-                database: databases.get(mount.source.as_str()).copied(),
-                is_claim: stack.is_some()
-                    && (mount.kind == MountKind::Bind
-                        || mount.options.volume.labels.get(NAMESPACE_LABEL) == stack),
-            };
-            (source.storage, writer)
-        }));
+        writers.extend(
+            sources
+                .filter(|source| !source.is_per_task && is_wanted(&source.storage))
+                .map(|source| {
+                    let writer = Writer {
+                        stack: stack.map_or("", String::as_str),
+                        spec,
+                        mount,
+                        database: databases.get(mount.source.as_str()).copied(),
+                        is_claim: stack.is_some()
+                            && (mount.kind == MountKind::Bind
+                                || mount.options.volume.labels.get(NAMESPACE_LABEL) == stack),
+                    };
+                    (source.storage, writer)
+                }),
+        );
     }
     // A service may mount the same files at many targets.
     let mut seen = BTreeSet::new();

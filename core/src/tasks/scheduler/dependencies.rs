@@ -119,9 +119,8 @@ pub(crate) fn awaited<'a>(
     let failed_at =
         failed_at.filter(|_| service.gate.is_none() && rules::is_in_force(state, rules::GATES));
     let counts = move |dependency: &&Dependency| {
-        let other = state.service_named(&dependency.service);
         failed_at
-            .zip(other)
+            .and_then(|at| Some((at, state.service_named(&dependency.service)?)))
             .is_none_or(|(at, other)| other.updated_at > at && !other.has_closed_gate())
     };
     let all = service.spec.depends_on.iter();
