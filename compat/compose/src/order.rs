@@ -128,7 +128,12 @@ pub(crate) fn check_cycles(services: &[Service], project: &Project<'_>) {
             (service.spec.name.as_str(), others.collect())
         })
         .collect();
-    for service in services {
+    let sortable = BTreeSet::from_iter(start_order(services));
+    for (_, service) in services
+        .iter()
+        .enumerate()
+        .filter(|(at, _)| !sortable.contains(at))
+    {
         let start = service.spec.name.as_str();
         if let Some(path) = path_back(start, start, &waits, &mut BTreeSet::new()) {
             // One of the services reports the cycle for all.
@@ -157,22 +162,45 @@ pub(crate) fn check_cycles(services: &[Service], project: &Project<'_>) {
 
 /// Puts each service after those that it depends on. Otherwise the order stays that of the file.
 pub(crate) fn sort(services: Vec<Service>) -> Vec<Service> {
-    let mut names: BTreeSet<String> = services.iter().map(|one| one.spec.name.clone()).collect();
-    let mut waiting = services;
-    let mut sorted = Vec::with_capacity(waiting.len());
-    while !waiting.is_empty() {
-        let is_next = |one: &Service| {
-            !one.spec
-                .depends_on
-                .iter()
-                .any(|other| names.contains(&other.service))
-        };
-        // Services that wait for each other are an error, which is reported elsewhere.
-        let next = waiting.iter().position(is_next).unwrap_or_default();
-        names.remove(&waiting[next].spec.name);
-        sorted.push(waiting.remove(next));
-    }
+    let order = start_order(&services);
+    let mut waiting = Vec::from_iter(services.into_iter().map(Some));
+    let mut sorted = Vec::from_iter(order.into_iter().filter_map(|at| waiting[at].take()));
+    // Services that wait for each other are an error, which is reported elsewhere.
+    sorted.extend(waiting.into_iter().flatten());
     sorted
+}
+
+/// The positions of the services, in the order of [`sort`]. Those that wait for a cycle are left out.
+fn start_order(services: &[Service]) -> Vec<usize> {
+    let places: BTreeMap<&str, usize> = services
+        .iter()
+        .map(|one| one.spec.name.as_str())
+        .zip(0..)
+        .collect();
+    let (mut missing, mut dependents) = (vec![0; services.len()], vec![Vec::new(); services.len()]);
+    for (at, service) in services.iter().enumerate() {
+        for &other in service
+            .spec
+            .depends_on
+            .iter()
+            .filter_map(|other| places.get(other.service.as_str()))
+        {
+            missing[at] += 1;
+            dependents[other].push(at);
+        }
+    }
+    let mut ready = BTreeSet::from_iter((0..services.len()).filter(|&at| missing[at] == 0));
+    let mut order = Vec::with_capacity(services.len());
+    while let Some(next) = ready.pop_first() {
+        order.push(next);
+        for &dependent in &dependents[next] {
+            missing[dependent] -= 1;
+            if missing[dependent] == 0 {
+                ready.insert(dependent);
+            }
+        }
+    }
+    order
 }
 
 /// The services from `from` to `goal` along the dependencies.

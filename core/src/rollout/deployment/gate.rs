@@ -30,11 +30,13 @@
 //! | another service takes its new port, or its new network is removed | the deployment fails |
 //! | the leader stops | none: gates are in the state |
 
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
 use crate::apply::apply;
 use crate::command::{Command, Proposal};
 use crate::model::{
-    Deployment, Failure, Gate, Milestone, Prerequisite, ReleasePhase, Service, Task, Timestamp,
-    Version,
+    Deployment, Failure, Gate, Milestone, Prerequisite, ReleasePhase, Service, ServiceSpec, Task,
+    Timestamp, Version,
 };
 use crate::orchestrator::slot::is_refused;
 use crate::scheduler;
@@ -47,7 +49,8 @@ pub(super) fn of<'a>(service: &'a Service, deployment: &Deployment) -> Option<&'
     gate.filter(|gate| gate.deployment == deployment.number && !gate.after.is_empty())
 }
 
-/// Completes the reports on services behind a gate, and returns the commands for the gates that open now.
+/// Completes the reports on services behind a gate, and returns the commands for the gates that open now. The reports are
+/// in the order of the deployment's services.
 pub(super) fn advance(
     state: &State,
     deployment: &Deployment,
@@ -58,12 +61,25 @@ pub(super) fn advance(
     let gated: Vec<(&Service, &Gate)> = services
         .filter_map(|it| Some((it, of(it, deployment)?)))
         .collect();
+    if gated.is_empty() {
+        return Vec::new();
+    }
+    let names = deployment.services.iter().map(|spec| spec.name.as_str());
+    let places: BTreeMap<&str, usize> = names.zip(0..).collect();
+    let place = |name: &str| places.get(name).copied();
     let mut commands = Vec::new();
     for &(service, gate) in &gated {
-        let missing = gate
-            .after
-            .iter()
-            .filter(|it| !is_met(state, deployment, reports, service, it));
+        let missing = gate.after.iter().filter(|needed| {
+            !place(&needed.service).is_some_and(|at| {
+                is_met(
+                    state,
+                    &deployment.services[at],
+                    &reports[at],
+                    service,
+                    needed,
+                )
+            })
+        });
         let missing: Vec<String> = missing.map(ToString::to_string).collect();
         let mut refusal = None;
         if missing.is_empty() && !gate.is_closed {
@@ -79,34 +95,38 @@ pub(super) fn advance(
                 task: None,
             });
         }
-        if let Some(report) = report_on(reports, service) {
+        if let Some(report) = place(&service.spec.name).map(|at| &mut reports[at]) {
             report.progress.waits_for = missing;
             report.verdict = refusal.map_or(Verdict::Open, Verdict::Failed);
         }
     }
-    let failures: Vec<_> = gated
+    let causes = reports
         .iter()
-        .map(|&(it, gate)| failure(deployment, &gated, reports, (it, gate)))
-        .collect();
+        .filter_map(|report| Some((report.progress.name.as_str(), report.failure()?)));
+    let causes: BTreeMap<&str, &Failure> = causes.collect();
+    let gates = BTreeMap::from_iter(
+        gated
+            .iter()
+            .map(|&(service, gate)| (service.spec.name.as_str(), gate)),
+    );
+    let failures = Vec::from_iter(
+        gated
+            .iter()
+            .map(|&own| failure(deployment, &gates, &causes, own)),
+    );
     for ((service, _), failure) in gated.iter().zip(failures) {
-        if let Some((report, failure)) = report_on(reports, service).zip(failure) {
-            report.verdict = Verdict::Failed(failure);
+        if let Some((at, failure)) = place(&service.spec.name).zip(failure) {
+            reports[at].verdict = Verdict::Failed(failure);
         }
     }
     commands
 }
 
-fn report_on<'a>(reports: &'a mut [Report], service: &Service) -> Option<&'a mut Report> {
-    reports
-        .iter_mut()
-        .find(|it| it.progress.name == service.spec.name)
-}
-
-/// Why a gate will not open: the failure of a service before it, however far.
+/// Why a gate will not open: the failure of a service before it, however far. Both maps are by the service's name.
 fn failure(
     deployment: &Deployment,
-    gated: &[(&Service, &Gate)],
-    reports: &[Report],
+    gates: &BTreeMap<&str, &Gate>,
+    causes: &BTreeMap<&str, &Failure>,
     (service, gate): (&Service, &Gate),
 ) -> Option<Failure> {
     let name = &service.spec.name;
@@ -115,22 +135,17 @@ fn failure(
     } else {
         "keeps its version"
     };
-    let mut before: Vec<&String> = gate.after.iter().map(|it| &it.service).collect();
-    let mut position = 0;
-    while let Some(&other) = before.get(position) {
-        position += 1;
-        let report = reports.iter().find(|it| it.progress.name == *other);
-        if let Some(cause) = report.and_then(Report::failure) {
+    let (mut before, mut seen) = (VecDeque::from_iter(&gate.after), BTreeSet::new());
+    while let Some(other) = before.pop_front().filter(|_| !causes.is_empty()) {
+        let other = other.service.as_str();
+        if let Some(&cause) = causes.get(other) {
             return Some(Failure {
                 reason: format!("service {name} {keeps}: {}", cause.reason),
                 ..cause.clone()
             });
         }
-        let gates = gated.iter().filter(|(it, _)| it.spec.name == *other);
-        for further in gates.flat_map(|(_, gate)| &gate.after) {
-            if !before.contains(&&further.service) {
-                before.push(&further.service);
-            }
+        if seen.insert(other) {
+            before.extend(gates.get(other).into_iter().flat_map(|gate| &gate.after));
         }
     }
     (gate.is_closed && deployment.failure.is_some()).then(|| Failure {
@@ -166,20 +181,15 @@ fn opening(
     }
 }
 
+/// `spec` and `report` are those of the needed service.
 fn is_met(
     state: &State,
-    deployment: &Deployment,
-    reports: &[Report],
+    spec: &ServiceSpec,
+    report: &Report,
     waiting: &Service,
     needed: &Prerequisite,
 ) -> bool {
-    let name = &needed.service;
-    let report = reports.iter().find(|it| it.progress.name == *name);
-    let Some(((other, spec), report)) = state
-        .service_named(name)
-        .zip(deployment.spec_of(name))
-        .zip(report)
-    else {
+    let Some(other) = state.service_named(&needed.service) else {
         return false;
     };
     let is_under_way = other.gate.is_none() && other.has_tasks_of(spec) && !other.is_held();

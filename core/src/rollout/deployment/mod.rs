@@ -165,7 +165,15 @@ fn record_running(
     // A rollback leaves a failed migration behind, and never runs one.
     let is_well = |service: &&Service| {
         verdict::is_one_time(state, service)
-            || verdict::judge_alone(state, &service.id, &goal, now).verdict == Verdict::Converged
+            || verdict::judge_alone(
+                state,
+                &service.id,
+                &goal,
+                now,
+                &verdict::Unblocked::default(),
+            )
+            .verdict
+                == Verdict::Converged
     };
     services.iter().all(is_well).then(|| {
         let id = DeploymentId::from_random(random.next_u128());
@@ -251,6 +259,7 @@ fn judge_requests(state: &State, deployment: &Deployment, reports: &mut [Report]
 
 /// The reports, and the commands that open gates because of them.
 fn judge(state: &State, deployment: &Deployment, now: Timestamp) -> (Vec<Report>, Vec<Command>) {
+    let unblocked = verdict::Unblocked::default();
     let one = |spec: &ServiceSpec| {
         let name = &spec.name;
         let Some(service) = state.service_named(name) else {
@@ -268,7 +277,7 @@ fn judge(state: &State, deployment: &Deployment, now: Timestamp) -> (Vec<Report>
             return Report::disturbed(name, reason);
         };
         let goal = goal(aim, deployment.started_at, deployment.patience);
-        verdict::judge_alone(state, &service.id, &goal, now)
+        verdict::judge_alone(state, &service.id, &goal, now, &unblocked)
     };
     let mut reports: Vec<Report> = deployment.services.iter().map(one).collect();
     let openings = gate::advance(state, deployment, &mut reports, now);

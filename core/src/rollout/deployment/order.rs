@@ -17,17 +17,27 @@ pub(super) fn gates(before: &State, after: &State, deployment: &Deployment) -> V
         .filter_map(|spec| after.service_named(&spec.name))
         .collect();
     let mut history = after.history(&deployment.stack).into_iter();
+    let last_success = history.rfind(|one| one.state == DeploymentState::Succeeded);
+    let proven = last_success
+        .into_iter()
+        .flat_map(|last| last.others.iter().chain(&last.services));
     let mut order = Order {
         before,
         after,
-        last_success: history.rfind(|one| one.state == DeploymentState::Succeeded),
+        last_success: proven.map(|spec| (spec.name.as_str(), spec)).collect(),
         needs: BTreeMap::new(),
+        needed: BTreeSet::new(),
         gates: BTreeMap::new(),
     };
     // A rollback repairs something, and waits only for ports.
     if deployment.restores.is_none() {
+        let named = BTreeMap::from_iter(
+            services
+                .iter()
+                .map(|&service| (service.spec.name.as_str(), service)),
+        );
         for service in &services {
-            order.follow_dependencies(service, &services);
+            order.follow_dependencies(service, &named);
         }
         for guard in &services {
             order.follow_guard(guard, &services);
@@ -38,7 +48,9 @@ pub(super) fn gates(before: &State, after: &State, deployment: &Deployment) -> V
     }
     if deployment.restores.is_none() {
         let dependencies = services.iter().flat_map(|it| &it.spec.depends_on);
-        for migration in dependencies.filter(|it| it.condition == Condition::Completed) {
+        let mut followed = BTreeSet::new();
+        let migrations = dependencies.filter(|it| it.condition == Condition::Completed);
+        for migration in migrations.filter(|migration| followed.insert(&migration.service)) {
             order.follow_migration(migration, &services);
         }
     }
@@ -54,16 +66,19 @@ pub(super) fn gates(before: &State, after: &State, deployment: &Deployment) -> V
 struct Order<'a> {
     before: &'a State,
     after: &'a State,
-    last_success: Option<&'a Deployment>,
+    /// The specifications of the last deployment that has succeeded, by name.
+    last_success: BTreeMap<&'a str, &'a ServiceSpec>,
     /// Who needs whom, with or without a gate. It has no cycle.
     needs: BTreeMap<&'a str, Vec<&'a str>>,
+    /// The services that any other one needs. Only they can be on a cycle.
+    needed: BTreeSet<&'a str>,
     gates: BTreeMap<&'a str, (&'a Service, Vec<Prerequisite>)>,
 }
 
 impl<'a> Order<'a> {
-    fn follow_dependencies(&mut self, service: &'a Service, all: &[&'a Service]) {
+    fn follow_dependencies(&mut self, service: &'a Service, named: &BTreeMap<&str, &'a Service>) {
         for dependency in &service.spec.depends_on {
-            let Some(other) = all.iter().find(|it| it.spec.name == dependency.service) else {
+            let Some(other) = named.get(dependency.service.as_str()) else {
                 continue;
             };
             // A proxy that is put in front of a service depends on it, and must start before that service closes its port.
@@ -176,10 +191,11 @@ impl<'a> Order<'a> {
             if next == name {
                 return;
             }
-            if seen.insert(next) {
+            if self.needed.contains(name) && seen.insert(next) {
                 left.extend(self.needs.get(next).into_iter().flatten());
             }
         }
+        self.needed.insert(needed);
         self.needs.entry(name).or_default().push(needed);
         if let Some(milestone) = milestone {
             let (_, after) = self.gates.entry(name).or_insert((service, Vec::new()));
@@ -201,9 +217,7 @@ impl<'a> Order<'a> {
 
     /// Whether a dependency is what it was at the last success, and is ready.
     fn is_proven(&self, service: &Service, dependency: &Dependency) -> bool {
-        let proven = self
-            .last_success
-            .and_then(|it| it.spec_of(&service.spec.name));
+        let proven = self.last_success.get(service.spec.name.as_str());
         !self.is_pending(service)
             && proven.is_some_and(|spec| service.has_tasks_of(spec))
             && dependencies::check(self.after, dependency).is_ok()
@@ -216,9 +230,7 @@ impl<'a> Order<'a> {
             let old = self.before.service(&service.id);
             service.update_status.is_none()
                 && old.is_none_or(|old| old.spec_version == service.spec_version)
-                && self
-                    .last_success
-                    .is_none_or(|it| it.spec_of(&service.spec.name).is_none())
+                && !self.last_success.contains_key(service.spec.name.as_str())
         };
         is_first(service) && is_first(other) && !service.spec.is_triggered()
     }

@@ -42,7 +42,8 @@ mod tally;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeSet;
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::data_warnings;
@@ -188,7 +189,7 @@ impl Report {
 /// Judges a service.
 #[must_use]
 pub fn judge(state: &State, id: &ServiceId, goal: &Goal, now: Timestamp) -> Report {
-    let mut report = judge_alone(state, id, goal, now);
+    let mut report = judge_alone(state, id, goal, now, &Unblocked::default());
     let changed = state
         .service(id)
         .filter(|it| goal.aim != Aim::Tasks && !it.removing && !it.waiting);
@@ -204,7 +205,13 @@ pub fn judge(state: &State, id: &ServiceId, goal: &Goal, now: Timestamp) -> Repo
 }
 
 /// The same without the [`outage`], which a deployment names once for all its services.
-pub(crate) fn judge_alone(state: &State, id: &ServiceId, goal: &Goal, now: Timestamp) -> Report {
+pub(crate) fn judge_alone(
+    state: &State,
+    id: &ServiceId,
+    goal: &Goal,
+    now: Timestamp,
+    unblocked: &Unblocked,
+) -> Report {
     let Some(service) = state.service(id).filter(|service| !service.removing) else {
         let name = state.service(id).map_or(id.as_str(), |one| &one.spec.name);
         return Report::disturbed(name, format!("service {name} was removed in the meantime"));
@@ -221,6 +228,7 @@ pub(crate) fn judge_alone(state: &State, id: &ServiceId, goal: &Goal, now: Times
         state,
         goal,
         now,
+        unblocked,
         tally: Tally::of(state, service, aim),
     };
     let ended = status.filter(|status| !is_earlier(status));
@@ -331,8 +339,14 @@ fn update_failure(
     })
 }
 
+/// The waiting services that no failure holds up, however far, each with the aim of its judgement. The judgements of one
+/// deployment at one moment share this: each would otherwise follow all dependencies again.
+#[derive(Default)]
+pub(crate) struct Unblocked(RefCell<BTreeMap<ServiceId, Aim>>);
+
 /// A service at one moment.
 struct Case<'a> {
+    unblocked: &'a Unblocked,
     state: &'a State,
     goal: &'a Goal,
     now: Timestamp,
@@ -480,7 +494,8 @@ impl Case<'_> {
                 let reason = format!("service {name} does not exist");
                 return Some(self.tally.failure(reason, None));
             };
-            if other.waiting && seen.insert(name) {
+            let is_unblocked = || self.unblocked.0.borrow().get(&other.id) == Some(&self.goal.aim);
+            if other.waiting && !is_unblocked() && seen.insert(name) {
                 left.extend(scheduler::dependencies::awaited(self.state, other));
             }
             if let Some(cause) = self.failed_step(other).filter(|_| other.waiting) {
@@ -510,6 +525,12 @@ impl Case<'_> {
             if let Some(cause) = case.failure().or_else(|| case.lacks_primary()) {
                 return Some(cause);
             }
+        }
+        if held.is_none() {
+            self.unblocked
+                .0
+                .borrow_mut()
+                .insert(service.id.clone(), self.goal.aim);
         }
         held
     }
