@@ -10,9 +10,7 @@ pub(crate) fn is_guarded<'a>(
     name: &str,
     guard: RouteOption,
 ) -> bool {
-    let wildcard = name
-        .split_once('.')
-        .map(|(_, domain)| format!("*.{domain}"));
+    let wildcard = wildcard_of(name);
     for name in [Some(name), wildcard.as_deref(), Some("")]
         .into_iter()
         .flatten()
@@ -30,6 +28,12 @@ pub(crate) fn is_guarded<'a>(
         }
     }
     false
+}
+
+/// The wildcard that matches a name.
+pub(super) fn wildcard_of(name: &str) -> Option<String> {
+    name.split_once('.')
+        .map(|(_, domain)| format!("*.{domain}"))
 }
 
 /// The route for all names has the empty name.

@@ -1,8 +1,9 @@
 //! Decides whether a task's private ports get no task port.
 
-use std::collections::BTreeSet;
+use std::cell::LazyCell;
+use std::collections::{BTreeMap, BTreeSet};
 
-use super::guards::{is_guarded, names};
+use super::guards::{is_guarded, names, wildcard_of};
 use super::is_in_force;
 use crate::model::{Node, NodeState, PortMode, PortSpec, Protocol, RouteOption, RuntimeKind};
 use crate::state::State;
@@ -42,7 +43,10 @@ pub(crate) fn are_closed(state: &State, node: &Node, ports: &[PortSpec]) -> bool
 /// The [`protected_targets`] that get no task port, if a task starts on this node now. On a node that cannot filter its
 /// task ports, these are all TCP targets.
 pub(crate) fn relayed_targets(state: &State, node: &Node, ports: &[PortSpec]) -> Vec<u16> {
-    let mut targets = protected_targets(ports, |port| inherits_guard(state, port));
+    let routes = LazyCell::new(|| Routes::of(state));
+    let mut targets = protected_targets(ports, |port| {
+        port.options.reads_http() && routes.guard(port)
+    });
     if node.lacks_packet_filter() && is_in_force(state, FILTER_SCHEMA) {
         let is_relayed =
             |port: &&PortSpec| port.protocol == Protocol::Tcp && port.mode == PortMode::Ingress;
@@ -79,20 +83,45 @@ pub(crate) fn protected_targets(
     &protected - &open
 }
 
-/// Whether each name of the port has a guard by some route.
-pub(crate) fn inherits_guard(state: &State, port: &PortSpec) -> bool {
-    if !port.options.reads_http() {
-        return false;
+/// The ports of all services, by each of their names.
+pub(crate) struct Routes<'a>(BTreeMap<&'a str, Vec<&'a PortSpec>>);
+
+impl<'a> Routes<'a> {
+    pub(crate) fn of(state: &'a State) -> Self {
+        let services = state
+            .services()
+            .filter(|service| !service.removing || service.is_retained);
+        let ports = Vec::from_iter(services.flat_map(|service| &service.spec.ports));
+        let mut named = BTreeMap::<_, Vec<_>>::new();
+        // Without any guard, no name matters.
+        if ports.iter().any(|port| {
+            RouteOption::GUARDS
+                .into_iter()
+                .any(|guard| port.options.has(guard))
+        }) {
+            for port in ports {
+                for name in names(port) {
+                    named.entry(name).or_default().push(port);
+                }
+            }
+        }
+        Self(named)
     }
-    let services = state
-        .services()
-        .filter(|service| !service.removing || service.is_retained);
-    let all = services.flat_map(|service| &service.spec.ports);
-    let routes = Vec::from_iter(all.filter(|route| route.has_number_of(port)));
-    names(port).into_iter().all(|name| {
-        let mut guards = RouteOption::GUARDS.into_iter();
-        guards.any(|guard| is_guarded(&routes.iter().copied(), port, name, guard))
-    })
+
+    /// Whether each name of the port has a guard by some route.
+    pub(crate) fn guard(&self, port: &PortSpec) -> bool {
+        let is_name_guarded = |name: &str| {
+            let wildcard = wildcard_of(name);
+            let keys = [Some(name), wildcard.as_deref(), Some("")]
+                .into_iter()
+                .flatten();
+            let routes = keys.filter_map(|key| self.0.get(key)).flatten().copied();
+            RouteOption::GUARDS
+                .into_iter()
+                .any(|guard| is_guarded(&routes, port, name, guard))
+        };
+        port.options.reads_http() && names(port).into_iter().all(is_name_guarded)
+    }
 }
 
 /// Other absent nodes than rebooting ones do not count: one that is just joining has not reported its relay yet.

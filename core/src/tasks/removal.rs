@@ -58,18 +58,27 @@ pub fn keeps_record(state: &State, service: &Service) -> bool {
     service.is_retained && (steps::is_awaited(state, service) || guards_route())
 }
 
-/// A route of this service that relies on the guard of a removed one, as `FLAW: REMEDY`.
-pub(crate) fn remaining_guard(state: &State, service: &Service) -> Option<String> {
-    state.services().find(|owner| owner.is_retained)?;
-    let served = endpoints::served(state.services());
-    let (removed, live): (Vec<_>, Vec<_>) = served.iter().partition(|(owner, _)| owner.removing);
-    let live = Vec::from_iter(live.iter().map(|(_, port)| &**port));
-    removed.iter().find_map(|(owner, guarding)| {
-        let port = service.settled_ports().find(|port| guards::relies_on(port, guarding, &live))?;
-        Some(format!(
-            "port {} of service {} is protected only by the guard of the removed service {}: set the same option on \
-             that port, or deploy the stack again",
-            port.describe(), service.spec.name, owner.spec.name
-        ))
-    })
+/// The served ports, if any removed service is retained.
+pub(crate) struct RemainingGuards<'a>(Vec<endpoints::Served<'a>>);
+
+impl<'a> RemainingGuards<'a> {
+    pub(crate) fn of(state: &'a State) -> Self {
+        let is_any = state.services().any(|owner| owner.is_retained);
+        Self(endpoints::served(state.services().filter(|_| is_any)))
+    }
+
+    /// A route of this service that relies on the guard of a removed one, as `FLAW: REMEDY`.
+    pub(crate) fn relied_on_by(&self, service: &Service) -> Option<String> {
+        let (removed, live): (Vec<_>, Vec<_>) =
+            self.0.iter().partition(|(owner, _)| owner.removing);
+        let live = Vec::from_iter(live.iter().map(|(_, port)| &**port));
+        removed.iter().find_map(|(owner, guarding)| {
+            let port = service.settled_ports().find(|port| guards::relies_on(port, guarding, &live))?;
+            Some(format!(
+                "port {} of service {} is protected only by the guard of the removed service {}: set the same option on \
+                 that port, or deploy the stack again",
+                port.describe(), service.spec.name, owner.spec.name
+            ))
+        })
+    }
 }

@@ -31,7 +31,7 @@
 use std::collections::BTreeSet;
 
 use crate::model::{Node, PortMode, PortSpec, Protocol, Service, ServiceSpec, Task};
-use crate::rules::private_ports::{are_closed, inherits_guard, protected_targets, relayed_targets};
+use crate::rules::private_ports::{Routes, are_closed, protected_targets, relayed_targets};
 use crate::state::State;
 
 pub use crate::rules::private_ports::SCHEMA;
@@ -75,8 +75,8 @@ pub fn exposed(spec: &ServiceSpec, task: &Task, node: &Node) -> Vec<(Protocol, u
 }
 
 /// The targets that are not private, but whose task ports would bypass TLS or an inherited guard.
-pub(crate) fn protected(state: &State, spec: &ServiceSpec) -> BTreeSet<(Protocol, u16)> {
-    let targets = protected_targets(&spec.ports, |port| inherits_guard(state, port));
+pub(crate) fn protected(routes: &Routes<'_>, spec: &ServiceSpec) -> BTreeSet<(Protocol, u16)> {
+    let targets = protected_targets(&spec.ports, |port| routes.guard(port));
     targets
         .into_iter()
         .map(|target| (Protocol::Tcp, target))

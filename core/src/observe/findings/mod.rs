@@ -28,6 +28,8 @@ mod wal;
 
 use crate::certificates;
 use crate::model::{NodeId, Notifier, Service, Timestamp};
+use crate::removal::RemainingGuards;
+use crate::rules::private_ports::Routes;
 use crate::state::State;
 pub use nodes::{of_full_disks, of_problem};
 
@@ -112,9 +114,10 @@ pub fn all(state: &State, now: Timestamp) -> Vec<Finding> {
     let state = &*crate::selftest::hide(state);
     let mut found = nodes::find(state);
     found.extend(state.is_drill().then(drill));
+    let (routes, guards) = (Routes::of(state), RemainingGuards::of(state));
     for service in state.services().filter(|it| it.spec.one_off.is_none()) {
         let object = FindingObject::Service(service.spec.name.clone());
-        found.extend(object.owning(of_service(state, service, now)));
+        found.extend(object.owning(of_service(state, &routes, &guards, service, now)));
     }
     found.extend(ports::public_metrics(state));
     found.extend(ports::unprotected(state));
@@ -146,15 +149,21 @@ pub fn all(state: &State, now: Timestamp) -> Vec<Finding> {
     found
 }
 
-fn of_service(state: &State, service: &Service, now: Timestamp) -> Vec<Finding> {
+fn of_service(
+    state: &State,
+    routes: &Routes<'_>,
+    guards: &RemainingGuards<'_>,
+    service: &Service,
+    now: Timestamp,
+) -> Vec<Finding> {
     let mut found = ports::closed(state, service, now);
     found.extend(services::find(state, service, now));
     found.extend(restarts::find(state, service, now));
     found.extend(primary::find(state, service, now));
     found.extend(requests::find(service));
     found.extend(requests::avoided(state, service));
-    found.extend(ports::private(state, service));
-    found.extend(ports::bypassing(state, service));
+    found.extend(ports::private(state, guards, service));
+    found.extend(ports::bypassing(state, routes, service));
     found.extend(ports::open_metadata(state, service));
     found.extend(inner_volumes::find(state, service));
     found.extend(data::unchecked_dumps(service));

@@ -9,7 +9,8 @@ use crate::model::{
     Node, NodeState, Reach, RuntimeKind, Service, Task, TaskSpec, Timestamp, is_public,
 };
 use crate::private_ports::{self, exposed, open_task_ports};
-use crate::rules::private_ports::{RelayObstacle, inherits_guard, relay_obstacle};
+use crate::removal::RemainingGuards;
+use crate::rules::private_ports::{RelayObstacle, Routes, relay_obstacle};
 use crate::state::State;
 use crate::task_ports;
 
@@ -55,7 +56,11 @@ pub(super) fn closed(state: &State, service: &Service, now: Timestamp) -> Vec<Fi
 }
 
 /// Containers whose ports are private or guarded, but answer other clients.
-pub(super) fn private(state: &State, service: &Service) -> Vec<Finding> {
+pub(super) fn private(
+    state: &State,
+    guards: &RemainingGuards<'_>,
+    service: &Service,
+) -> Vec<Finding> {
     let name = &service.spec.name;
     let how = if service
         .spec
@@ -105,7 +110,7 @@ pub(super) fn private(state: &State, service: &Service) -> Vec<Finding> {
         };
         findings.push(Warning.of("private", found, &remedy).named(EXPOSED));
     }
-    let inherited = crate::removal::remaining_guard(state, service);
+    let inherited = guards.relied_on_by(service);
     for warning in crate::guards::bypasses(&service.spec).chain(inherited) {
         findings.extend(
             warning
@@ -140,10 +145,10 @@ fn without_relay(state: &State, service: &Service) -> Option<Finding> {
 }
 
 /// The task ports that bypass TLS or an inherited guard, in one finding for each remedy.
-pub(super) fn bypassing(state: &State, service: &Service) -> Vec<Finding> {
+pub(super) fn bypassing(state: &State, routes: &Routes<'_>, service: &Service) -> Vec<Finding> {
     let (name, targets) = (
         &service.spec.name,
-        private_ports::protected(state, &service.spec),
+        private_ports::protected(routes, &service.spec),
     );
     let mut by_remedy: BTreeMap<String, Vec<String>> = BTreeMap::new();
     let placed = state
@@ -164,7 +169,7 @@ pub(super) fn bypassing(state: &State, service: &Service) -> Vec<Finding> {
         .ports
         .iter()
         .filter(|port| targets.contains(&(port.protocol, port.target)));
-    let bypassed = if ports.any(|port| inherits_guard(state, port)) {
+    let bypassed = if ports.any(|port| routes.guard(port)) {
         "the password or IP allowlist"
     } else {
         "TLS"

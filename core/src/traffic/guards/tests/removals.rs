@@ -1,7 +1,7 @@
 //! Removals of single services from a stack whose routes share guards.
 
 use super::*;
-use crate::removal::{ReliantRoutes, remaining_guard, request};
+use crate::removal::{ReliantRoutes, RemainingGuards, request};
 
 /// `web` and `admin` rely on each other's guards, and `api` on both.
 fn stack() -> World {
@@ -68,8 +68,9 @@ fn a_single_removal_needs_consent() {
 #[test]
 fn a_remaining_guard_is_reported_until_its_route_is_published_again() {
     let mut world = stack();
-    let finding =
-        |world: &World| remaining_guard(&world.state, world.state.service_named("api").unwrap());
+    let finding = |world: &World| {
+        RemainingGuards::of(&world.state).relied_on_by(world.state.service_named("api").unwrap())
+    };
     remove(&mut world, 1, ReliantRoutes::KeepGuardInStack).unwrap();
     assert!(finding(&world).unwrap().contains("removed service web"));
     assert!(lost(&world.state, &site("web", &["a.test/"])).is_some());
