@@ -3,6 +3,7 @@
 //! The engine locks a container during a transfer, and cannot stop it then. So a transfer that pauses for too long is
 //! ended, whether the client or the engine causes the pause.
 
+use std::pin::pin;
 use std::time::Duration;
 
 use futures_util::{Stream, StreamExt};
@@ -15,6 +16,7 @@ use tokio::time::timeout;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
+use crate::gather::gather;
 use crate::runtime::copy::ContainerFiles;
 use crate::runtime::{Runtime, RuntimeError, Scope};
 
@@ -63,9 +65,10 @@ async fn serve(
         match soon(receive(input)).await?? {
             Input::Inspect(path) => send(output, Output::Path(files.inspect(path).await?)).await?,
             Input::Download(path) => {
-                let mut archive = files.download(path).await?;
+                let mut archive = pin!(files.download(path).await?.peekable());
                 while let Some(part) = soon(archive.next()).await? {
-                    send(output, Output::Stdout(part?)).await?;
+                    let part = gather(part?, archive.as_mut(), |next| next.as_ref().ok()).await;
+                    send(output, Output::Stdout(part)).await?;
                 }
                 return Ok(());
             }

@@ -9,7 +9,7 @@
 //! the task is stopped.
 
 use std::net::SocketAddr;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -28,6 +28,7 @@ use tonic::Status;
 
 use crate::calls::Calls;
 use crate::copier;
+use crate::gather::gather;
 use crate::runtime::exec::{ExecCommand, ExecProcess, Execution, TerminalSize, Written};
 use crate::runtime::log::LogStream;
 use crate::runtime::{Runtime, RuntimeError, Scope};
@@ -217,11 +218,19 @@ enum Ended {
 }
 
 async fn send_output(
-    mut written: impl Stream<Item = Result<Written, RuntimeError>> + Unpin,
+    written: impl Stream<Item = Result<Written, RuntimeError>>,
     output: &mpsc::Sender<v1::ExecOutput>,
 ) -> Result<(), Ended> {
+    let mut written = pin!(futures_util::StreamExt::peekable(written));
     while let Some(part) = written.next().await {
         let Written { stream, data } = part.map_err(Ended::Failed)?;
+        let data = gather(data, written.as_mut(), |next| {
+            next.as_ref()
+                .ok()
+                .filter(|next| next.stream == stream)
+                .map(|next| &next.data)
+        })
+        .await;
         let kind = match stream {
             LogStream::Stdout => Kind::Stdout(data),
             LogStream::Stderr => Kind::Stderr(data),

@@ -19,7 +19,7 @@ use crate::network::sockets::{Sockets, in_namespace_of};
 use crate::runtime::{Container, Runtime, Scope};
 
 /// The most bytes in one message.
-const PART: usize = 64 << 10;
+const PART: usize = 256 << 10;
 
 /// A connect on the same host takes longer only if the program does not accept.
 const CONNECT_DEADLINE: Duration = Duration::from_secs(5);

@@ -27,6 +27,7 @@ mod evictor;
 mod executor;
 pub mod files;
 mod forwarder;
+mod gather;
 mod host_use;
 mod kept_logs;
 mod membership;

@@ -24,7 +24,7 @@ use crate::values::env_variable;
 const WAITING: usize = 4;
 
 /// Maximum number of bytes of standard input in a message.
-const PART: usize = 16 << 10;
+const PART: usize = 256 << 10;
 
 /// The exit code of a program that writes to a closed pipe.
 const BROKEN_PIPE: u8 = 128 + 13;

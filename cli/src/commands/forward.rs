@@ -24,7 +24,7 @@ use crate::remote::Target;
 use crate::waiting;
 
 /// The most bytes in one message.
-const PART: usize = 64 << 10;
+const PART: usize = 256 << 10;
 
 /// How long a new connection waits for a task. An update with stop-first leaves none for a while.
 const PATIENCE: Duration = Duration::from_secs(30);

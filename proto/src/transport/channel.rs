@@ -9,6 +9,7 @@ use hyper_util::rt::TokioIo;
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 use swarmlet_core::model::Role;
+use tokio::io::BufReader;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
@@ -34,6 +35,21 @@ const BULK_KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(30);
 /// With so long a timeout, more pings would only wake idle managers.
 const BULK_KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
 
+/// The largest frame of HTTP/2 that a receiver of bulk data allows. Each frame costs a system call and a wake-up at each
+/// end, and the default has only 16 KiB.
+pub(super) const FRAME_BYTES: u32 = 512 << 10;
+
+/// What is read from a socket, or encrypted for it, at once. rustls alone would read 4 KiB, and write 64 KiB.
+const BUFFER_BYTES: usize = 256 << 10;
+
+/// Lets a new TLS connection write [`BUFFER_BYTES`] at once.
+pub(super) fn enlarge_writes<Side>(tls: &mut rustls::ConnectionCommon<Side>) {
+    tls.set_buffer_limit(Some(BUFFER_BYTES));
+}
+
+/// The socket below TLS.
+pub(super) type Socket = BufReader<TcpStream>;
+
 /// Creates a channel to the node at an address. The node must have the expected role.
 ///
 /// The channel connects at the first call, and again after each loss. Every connection uses the current identity.
@@ -49,6 +65,7 @@ pub fn channel(address: SocketAddr, identities: &IdentityStore, expected: Role) 
 #[must_use]
 pub fn bulk_channel(address: SocketAddr, identities: &IdentityStore) -> Channel {
     let patient = endpoint()
+        .max_frame_size(FRAME_BYTES)
         .http2_keep_alive_interval(BULK_KEEPALIVE_INTERVAL)
         .keep_alive_timeout(BULK_KEEPALIVE_TIMEOUT);
     connect(patient, address, identities, Role::Manager)
@@ -92,11 +109,12 @@ pub(super) async fn dial(
     config: Arc<ClientConfig>,
     name: ServerName<'static>,
     deadline: Duration,
-) -> io::Result<TlsStream<TcpStream>> {
+) -> io::Result<TlsStream<Socket>> {
     let connect = async {
-        let stream = TcpStream::connect(address).await?;
-        prepare(&stream)?;
-        TlsConnector::from(config).connect(name, stream).await
+        let stream = prepare(TcpStream::connect(address).await?)?;
+        TlsConnector::from(config)
+            .connect_with(name, stream, |tls| enlarge_writes(tls))
+            .await
     };
     match tokio::time::timeout(deadline, connect).await {
         Ok(Ok(stream)) => Ok(stream),
@@ -116,10 +134,11 @@ pub(super) async fn dial(
 
 /// Keeps small messages from waiting: for a full packet, or behind megabytes in the socket. On a slow link, a ping would
 /// miss its deadline there.
-pub(super) fn prepare(stream: &TcpStream) -> io::Result<()> {
+pub(super) fn prepare(stream: TcpStream) -> io::Result<Socket> {
     #[cfg(target_os = "linux")]
-    socket2::SockRef::from(stream).set_tcp_notsent_lowat(64 << 10)?;
-    stream.set_nodelay(true)
+    socket2::SockRef::from(&stream).set_tcp_notsent_lowat(64 << 10)?;
+    stream.set_nodelay(true)?;
+    Ok(BufReader::with_capacity(BUFFER_BYTES, stream))
 }
 
 /// Adds the address to an error, because there may be several managers.

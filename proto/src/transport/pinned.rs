@@ -9,8 +9,6 @@ use std::time::Duration;
 use hyper_util::rt::TokioIo;
 use rustls::CertificateError;
 use swarmlet_core::model::Role;
-use tokio::net::TcpStream;
-use tokio_rustls::client::TlsStream;
 use tonic::transport::Channel;
 use tower::service_fn;
 
@@ -80,7 +78,7 @@ pub async fn pinned_channel(
     let first = dial(address, config.clone(), name.clone(), DEADLINE)
         .await
         .map_err(|error| explain(address, error))?;
-    let first: Mutex<Option<TlsStream<TcpStream>>> = Mutex::new(Some(first));
+    let first = Mutex::new(Some(first));
     let connector = service_fn(move |_| {
         let made = first.lock().unwrap_or_else(PoisonError::into_inner).take();
         let (config, name) = (config.clone(), name.clone());

@@ -53,7 +53,7 @@ pub async fn serve(
     server::run(routes, None, timeout, accepted, accept, closing, shutdown).await
 }
 
-type Accepted = Connection<TlsStream<TcpStream>, Caller>;
+type Accepted = Connection<TlsStream<super::channel::Socket>, Caller>;
 
 /// Accepts connections for ever. Each handshake is a separate task, so that a caller that stalls does not delay
 /// others.
@@ -94,9 +94,11 @@ async fn greet(
     identities: &IdentityStore,
     closing: CancellationToken,
 ) -> io::Result<Accepted> {
-    super::channel::prepare(&stream)?;
+    let stream = super::channel::prepare(stream)?;
     let acceptor = TlsAcceptor::from(identities.server_config());
-    let stream = acceptor.accept(stream).await?;
+    let stream = acceptor
+        .accept_with(stream, |tls| super::channel::enlarge_writes(tls))
+        .await?;
     let identity = match stream.get_ref().1.peer_certificates() {
         None | Some([]) => None,
         Some(chain) => Some(PeerIdentity::from_certificates(chain).map_err(io::Error::other)?),

@@ -18,6 +18,7 @@ use tonic::service::Routes;
 use tonic::transport::Server;
 use tower::util::MapRequestLayer;
 
+use super::channel::FRAME_BYTES;
 use super::connection::{Caller, Connection};
 use crate::identity::PeerIdentity;
 
@@ -81,6 +82,7 @@ where
         .http2_keepalive_timeout(Some(keepalive_timeout))
         .max_concurrent_streams(MAX_STREAMS)
         .initial_connection_window_size(window_bytes)
+        .max_frame_size(FRAME_BYTES)
         .layer(MapRequestLayer::new(attach))
         .serve_with_incoming_shutdown(routes, accepted, stopping.clone().cancelled_owned());
     tokio::pin!(serving);

@@ -18,6 +18,7 @@ use tonic::service::Routes;
 use tonic::transport::{Channel, Endpoint};
 use tower::service_fn;
 
+use super::channel::FRAME_BYTES;
 use super::connection::Connection;
 use super::server::{self, ServeError};
 use crate::user::User;
@@ -39,7 +40,9 @@ type Stream = Join<Chain<io::Cursor<Vec<u8>>, OwnedReadHalf>, OwnedWriteHalf>;
 /// The settings of a command's channel to a daemon.
 #[must_use]
 pub fn command_endpoint() -> Endpoint {
-    Endpoint::from_static("http://localhost").initial_connection_window_size(WINDOW_BYTES)
+    Endpoint::from_static("http://localhost")
+        .initial_connection_window_size(WINDOW_BYTES)
+        .max_frame_size(FRAME_BYTES)
 }
 
 /// Creates a channel to the daemon that listens on a socket. It connects at the first call.

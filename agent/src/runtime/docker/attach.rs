@@ -163,12 +163,18 @@ enum Frames {
 
 const HEADER_BYTES: usize = 8;
 
+/// The least room for a read. The engine's frames have up to 32 KiB, and the default of 8 KiB would cut them into pieces.
+const READ_BYTES: usize = 128 << 10;
+
 impl Decoder for Frames {
     type Item = Written;
     type Error = io::Error;
 
     /// Returns the bytes that have arrived, also if they are only a part of a frame.
     fn decode(&mut self, bytes: &mut BytesMut) -> io::Result<Option<Written>> {
+        if bytes.is_empty() {
+            bytes.reserve(READ_BYTES);
+        }
         loop {
             let (stream, length) = match *self {
                 Self::Header if bytes.len() < HEADER_BYTES => return Ok(None),

@@ -14,7 +14,7 @@ use super::rules::Found;
 use crate::client::{Client, ClientError, call, missing, status_error};
 
 /// Maximum number of bytes of an archive in a message.
-pub(super) const PART: usize = 64 << 10;
+pub(super) const PART: usize = 256 << 10;
 
 /// Maximum number of messages that wait in each direction.
 const WAITING: usize = 4;

@@ -16,7 +16,7 @@ mod rules;
 mod unpack;
 
 use std::fs;
-use std::io::{self, BufWriter, ErrorKind, IsTerminal, Write};
+use std::io::{self, BufReader, BufWriter, ErrorKind, IsTerminal, Write};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
@@ -78,9 +78,12 @@ async fn download(mut connection: Connection, source: &str, args: &CpArgs) -> Re
             !io::stdout().is_terminal(),
             "a tar archive cannot be shown in a terminal: redirect the output"
         );
-        let print = |mut archive| {
+        let print = |archive| {
             let mut stdout = io::stdout().lock();
-            io::copy(&mut archive, &mut stdout)?;
+            io::copy(
+                &mut BufReader::with_capacity(connection::PART, archive),
+                &mut stdout,
+            )?;
             Ok(stdout.flush()?)
         };
         return connection
@@ -138,8 +141,11 @@ async fn upload(connection: &mut Connection, destination: &str, args: &CpArgs) -
             existing == Found::Directory,
             "{destination} is not a directory: specify a directory to unpack the tar archive into"
         );
-        // Without a buffer, because the program that writes the archive may be slow.
-        let pass = |mut archive| Ok(io::copy(&mut io::stdin().lock(), &mut archive).map(drop)?);
+        // Each read is passed on at once, because the program that writes the archive may be slow.
+        let pass = |mut archive| {
+            let mut stdin = BufReader::with_capacity(connection::PART, io::stdin().lock());
+            Ok(io::copy(&mut stdin, &mut archive).map(drop)?)
+        };
         return connection.upload(to(destination), pass).await;
     }
     let path = match args.follow_link {
