@@ -152,6 +152,7 @@ impl Partial {
             self.verifier.add(&chunk)?;
             self.file.write_all(&chunk)?;
             self.chunks += 1;
+            swarmlet_archive::write_ahead(&self.file, self.bytes, self.bytes + chunk.len() as u64);
             self.bytes += chunk.len() as u64;
         }
         if self.bytes >= self.synced_bytes + SYNC_BYTES {

@@ -192,7 +192,7 @@ impl Folder {
         })
     }
 
-    fn read(&self, name: &str) -> io::Result<Reader<File>> {
+    fn read(&self, name: &str) -> io::Result<Reader<'static>> {
         Reader::open(File::open(self.dir.join(name))?, &self.key).map_err(io::Error::other)
     }
 

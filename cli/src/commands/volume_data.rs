@@ -360,7 +360,7 @@ pub(super) async fn follow(
                 Some(Kind::Note(_)) | None => {}
             },
             (Part::Data(data), Some(Destination::File(new))) => {
-                let written = new.file.write_all(&data).await;
+                let written = new.append(&data).await;
                 written.with_context(|| format!("cannot write {}", new.path.display()))?;
             }
             (Part::End, Some(Destination::File(new))) => new.is_complete = true,
@@ -392,7 +392,7 @@ async fn receive_safety_dump(input: &mut Inlet, name: &str) -> Result<()> {
     let mut new = NewFile::create(name).await.with_context(unwritable)?;
     while !new.is_complete {
         match input.part().await? {
-            Part::Data(data) => new.file.write_all(&data).await.with_context(unwritable)?,
+            Part::Data(data) => new.append(&data).await.with_context(unwritable)?,
             Part::End => new.is_complete = true,
             Part::Message(_) => {}
         }
@@ -428,6 +428,8 @@ pub(super) struct NewFile {
     path: PathBuf,
     /// The last change of the file that had the name at the start.
     replaced: Option<SystemTime>,
+    /// The lengths before and after the last append.
+    lengths: (u64, u64),
     is_complete: bool,
 }
 
@@ -450,8 +452,18 @@ impl NewFile {
             partial,
             replaced: changed_at(&path).await,
             path,
+            lengths: (0, 0),
             is_complete: false,
         })
+    }
+
+    async fn append(&mut self, data: &[u8]) -> std::io::Result<()> {
+        self.file.write_all(data).await?;
+        // Only the append before this one is certain to have reached the kernel.
+        let (before, written) = self.lengths;
+        swarmlet_archive::write_ahead(&self.file, before, written);
+        self.lengths = (written, written + data.len() as u64);
+        Ok(())
     }
 
     /// Returns a warning if it has kept the file that it replaces, because that is much larger.

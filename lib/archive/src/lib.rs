@@ -10,3 +10,6 @@ pub mod program;
 pub mod sealed;
 #[cfg(target_os = "linux")]
 pub mod tree;
+mod write_ahead;
+
+pub use write_ahead::write_ahead;

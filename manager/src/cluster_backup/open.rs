@@ -304,7 +304,7 @@ impl Backup {
         read.map_err(|error| Unopened::Other(format!("cannot read the backup: {error}")))?
     }
 
-    fn decode(input: impl Read, key: &Key) -> Result<Self, Unopened> {
+    fn decode(input: impl Read + Send, key: &Key) -> Result<Self, Unopened> {
         let mut reader = Reader::open(input, key)?;
         let header = reader.header().clone();
         if header.kind != Kind::Cluster {

@@ -373,19 +373,27 @@ pub(super) async fn seal<W: Write + Send + 'static>(
     output: W,
 ) -> Result<sealed::Writer<W>> {
     let hostname = node.hostname.clone();
-    let copy = move |body: &mut dyn Read| {
+    let copy = move |body: &mut (dyn Read + Send)| {
         let mut writer = sealed::Writer::new(output, &key, &header).map_err(failed)?;
-        let mut buffer = vec![0; 256 << 10];
-        loop {
-            match body.read(&mut buffer).map_err(|it| blame(&hostname, &it))? {
-                0 => return Ok::<_, VolumeError>(writer),
-                length => writer.write_all(&buffer[..length]).map_err(failed)?,
-            }
-        }
+        writer
+            .copy_from(&mut Blamed(body, &hostname))
+            .map_err(failed)?;
+        Ok::<_, VolumeError>(writer)
     };
     let sealed = node
         .link
         .input
         .read_with(move |body| copy(body).map_err(io::Error::other));
     sealed.await.map_err(failed)
+}
+
+/// A body whose errors name the node that sends it.
+struct Blamed<'a>(&'a mut (dyn Read + Send), &'a str);
+
+impl Read for Blamed<'_> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        self.0
+            .read(buffer)
+            .map_err(|error| io::Error::other(blame(self.1, &error)))
+    }
 }

@@ -25,6 +25,7 @@
 
 mod blob;
 mod key;
+mod pipeline;
 mod read;
 mod replace;
 #[cfg(test)]

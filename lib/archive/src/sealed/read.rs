@@ -1,11 +1,12 @@
 //! Reads a backup, and finds the reason if that fails.
 
-use std::io::{self, BufReader, Chain, Read};
+use std::io::{self, BufReader, Chain, Read, Write};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use age::DecryptError;
 use age::stream::StreamReader;
 
+use super::pipeline::{self, PART_BYTES};
 use super::{
     Error, Header, Key, MAGIC, MAX_HEADER_BYTES, PADDING_UNIT, REMAINDER, SKIPPABLE, WAL_FORMAT,
 };
@@ -17,18 +18,24 @@ const MAX_AGE_HEADER_BYTES: u64 = 16 << 10;
 const TAG_BYTES: u64 = 16;
 const CHUNK_BYTES: u64 = (64 << 10) + TAG_BYTES;
 
-type Plain<R> = StreamReader<Chain<&'static [u8], Watched<R>>>;
+type Plain<'a> = StreamReader<Chain<&'static [u8], Watched<'a>>>;
 
 /// Yields the content of a backup. It reports the end only if the whole backup was intact.
-pub struct Reader<R: Read> {
+///
+/// It is not generic, so that it is compiled once, with this crate's optimisation.
+pub struct Reader<'a> {
     header: Header,
-    content: zstd::Decoder<'static, BufReader<Plain<R>>>,
+    content: zstd::Decoder<'static, BufReader<Plain<'a>>>,
     input: Watch,
 }
 
-impl<R: Read> Reader<R> {
+impl<'a> Reader<'a> {
     /// Reads and checks the header. `input` needs no buffer.
-    pub fn open(input: R, key: &Key) -> Result<Self, Error> {
+    pub fn open(input: impl Read + Send + 'a, key: &Key) -> Result<Self, Error> {
+        Self::open_boxed(Box::new(input), key)
+    }
+
+    fn open_boxed(input: Box<dyn Read + Send + 'a>, key: &Key) -> Result<Self, Error> {
         let watch = Watch::default();
         let mut plain = decrypt(Watched(input, watch.clone()), key)?;
         let header = read_header(&mut plain, &watch)?;
@@ -44,6 +51,28 @@ impl<R: Read> Reader<R> {
         &self.header
     }
 
+    /// Writes all of the content to `output`, on two processors, and returns its length. Nothing may have been read before.
+    pub fn copy_to(self, output: &mut dyn Write) -> io::Result<u64> {
+        let (mut plain, input) = (self.content.finish(), self.input);
+        let decrypt = || {
+            let mut part = Vec::with_capacity(PART_BYTES);
+            let read = plain
+                .by_ref()
+                .take(PART_BYTES as u64)
+                .read_to_end(&mut part);
+            Ok((read.map_err(|_| input.reason())? > 0).then_some(part))
+        };
+        pipeline::run(decrypt, |parts| {
+            let (mut content, mut buffer, mut total) =
+                (zstd::Decoder::with_buffer(parts)?, vec![0; PART_BYTES], 0);
+            while let length @ 1.. = content.read(&mut buffer).or(Err(Error::Altered))? {
+                output.write_all(&buffer[..length])?;
+                total += length as u64;
+            }
+            Ok(total)
+        })
+    }
+
     /// Discards the rest of the content, and succeeds if the whole backup was intact.
     pub fn finish(mut self) -> Result<(), Error> {
         io::copy(&mut self, &mut io::sink())?;
@@ -51,7 +80,7 @@ impl<R: Read> Reader<R> {
     }
 }
 
-impl<R: Read> Read for Reader<R> {
+impl Read for Reader<'_> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         if !self.input.get().refused
             && let Ok(length) = self.content.read(buffer)
@@ -62,7 +91,7 @@ impl<R: Read> Read for Reader<R> {
     }
 }
 
-fn decrypt<R: Read>(mut input: Watched<R>, key: &Key) -> Result<Plain<R>, Error> {
+fn decrypt<'a>(mut input: Watched<'a>, key: &Key) -> Result<Plain<'a>, Error> {
     let watch = input.1.clone();
     let mut start = Vec::new();
     let read = (&mut input)
@@ -146,9 +175,9 @@ impl Watch {
     }
 }
 
-struct Watched<R>(R, Watch);
+struct Watched<'a>(Box<dyn Read + Send + 'a>, Watch);
 
-impl<R: Read> Read for Watched<R> {
+impl Read for Watched<'_> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let result = loop {
             match self.0.read(buffer) {

@@ -19,7 +19,11 @@ pub enum Subject {
 ///
 /// # Errors
 /// What it is instead, with the advice; or the failure of the stream.
-pub fn check_replaceable(mut present: impl Read, key: &Key, subject: &Subject) -> io::Result<()> {
+pub fn check_replaceable(
+    mut present: impl Read + Send,
+    key: &Key,
+    subject: &Subject,
+) -> io::Result<()> {
     let mut first = Vec::new();
     if present.by_ref().take(1).read_to_end(&mut first)? == 0 {
         return Ok(());

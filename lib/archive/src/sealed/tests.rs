@@ -31,13 +31,15 @@ fn noise(length: usize) -> Vec<u8> {
 
 fn seal(key: &Key, content: &[u8]) -> Vec<u8> {
     let mut writer = Writer::new(Vec::new(), key, &header()).unwrap();
-    writer.write_all(content).unwrap();
+    let (start, mut rest) = content.split_at(content.len() / 3);
+    writer.write_all(start).unwrap();
+    writer.copy_from(&mut rest).unwrap();
     let (backup, summary) = writer.finish().unwrap();
     assert_eq!(summary.bytes, backup.len() as u64);
     backup
 }
 
-fn open(key: &Key, backup: impl Read) -> Result<Vec<u8>, Error> {
+fn open(key: &Key, backup: impl Read + Send) -> Result<Vec<u8>, Error> {
     let mut reader = Reader::open(backup, key)?;
     assert_eq!(reader.header(), &header());
     let mut content = Vec::new();
@@ -48,11 +50,39 @@ fn open(key: &Key, backup: impl Read) -> Result<Vec<u8>, Error> {
     Ok(content)
 }
 
+/// Like [`open`], on two processors.
+fn copy(key: &Key, backup: &[u8]) -> Result<Vec<u8>, Error> {
+    let mut content = Vec::new();
+    let length = Reader::open(backup, key)?.copy_to(&mut content)?;
+    assert_eq!(length, content.len() as u64);
+    Ok(content)
+}
+
 fn refusal(key: &Key, backup: &[u8]) -> String {
-    format!(
-        "{:?}",
-        open(key, backup).map(|content| content.len()).unwrap_err()
-    )
+    let [read, copied] = [open(key, backup), copy(key, backup)]
+        .map(|content| format!("{:?}", content.map(drop).unwrap_err()));
+    assert_eq!(read, copied);
+    read
+}
+
+#[test]
+fn a_copy_passes_on_the_errors_of_both_ends() {
+    let (key, content) = (Key::generate(), noise(3_000_000));
+    let backup = seal(&key, &content);
+    assert!(copy(&key, &backup).unwrap() == content);
+    let mut small = [0; 100_000];
+    let copied = Reader::open(&backup[..], &key)
+        .unwrap()
+        .copy_to(&mut &mut small[..]);
+    assert_eq!(copied.unwrap_err().kind(), io::ErrorKind::WriteZero);
+    let mut writer = Writer::new(&mut small[..], &key, &header()).unwrap();
+    let copied = writer.copy_from(&mut &content[..]);
+    assert_eq!(copied.unwrap_err().kind(), io::ErrorKind::WriteZero);
+    let mut cut = Reader::open(&backup[..1_000_000], &key).unwrap();
+    let copied = Writer::new(Vec::new(), &key, &header())
+        .unwrap()
+        .copy_from(&mut cut);
+    assert!(matches!(copied.map_err(Error::from), Err(Error::Truncated)));
 }
 
 proptest! {

@@ -1,12 +1,13 @@
 //! Writes a backup.
 
-use std::io::{self, Write};
+use std::io::{self, BufRead, Read, Write};
 use std::iter;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use age::stream::StreamWriter;
 use ring::digest::{Context, SHA256};
 
+use super::pipeline::{self, PART_BYTES};
 use super::{
     DIFFERENCE_FORMAT, FORMAT, Header, Key, Kind, MAGIC, MAX_HEADER_BYTES, PADDING_UNIT, REMAINDER,
     SKIPPABLE, WAL_FORMAT,
@@ -17,8 +18,30 @@ const LEVEL: i32 = 3;
 
 /// Takes the content of a backup. Without [`Writer::finish`], readers refuse the result as truncated.
 pub struct Writer<W: Write> {
-    content: zstd::Encoder<'static, Counted<StreamWriter<Counted<Hashed<W>>>>>,
+    compressor: zstd::Encoder<'static, Vec<u8>>,
+    stored: Stored<W>,
 }
+
+/// Encrypts into the output, and keeps account of it.
+struct Stored<W> {
+    cipher: Cipher,
+    output: W,
+    hash: Context,
+    bytes: u64,
+}
+
+/// Encrypts into memory. It is not generic, so that it is compiled once, with this crate's optimisation. Nor does it see the
+/// errors of the output, whose kind age would drop.
+struct Cipher {
+    /// `None` after the end.
+    stream: Option<StreamWriter<Pending>>,
+    pending: Pending,
+    plain_bytes: u64,
+}
+
+/// Encrypted bytes on their way to the output. age keeps its writer to itself, so they are shared.
+#[derive(Clone, Default)]
+struct Pending(Arc<Mutex<Vec<u8>>>);
 
 /// Describes a finished backup as it is stored.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -50,101 +73,138 @@ impl<W: Write> Writer<W> {
         if frame.len() > MAX_HEADER_BYTES {
             return Err(io::Error::other("the labels of the backup exceed 1 MiB"));
         }
-        let recipient = key.0[0].to_public();
-        let recipients = iter::once(&recipient as &dyn age::Recipient);
-        let encryptor = age::Encryptor::with_recipients(recipients).map_err(io::Error::other)?;
-        let failure = Arc::new(OnceLock::new());
-        let output = Counted::new(Hashed {
+        let mut stored = Stored {
+            cipher: Cipher::new(key)?,
             output,
             hash: Context::new(&SHA256),
-            failure: Arc::clone(&failure),
-        });
-        // age drops the kind of an error while it writes its header, and quotes the error's debug form.
-        let original = |error| match failure.get() {
-            Some((kind, text)) => io::Error::new(*kind, text.as_str()),
-            None => error,
+            bytes: 0,
         };
-        let mut plain = Counted::new(encryptor.wrap_output(output).map_err(original)?);
-        write_skippable(&mut plain, &frame)?;
-        let mut content = zstd::Encoder::new(plain, LEVEL)?;
-        content.include_checksum(true)?;
-        Ok(Self { content })
+        stored.put(&skippable(&frame))?;
+        let mut compressor = zstd::Encoder::new(Vec::new(), LEVEL)?;
+        compressor.include_checksum(true)?;
+        Ok(Self { compressor, stored })
+    }
+
+    /// Takes all of `input`, on two processors. The errors of `input` are passed on unchanged.
+    pub fn copy_from(&mut self, input: &mut (dyn Read + Send)) -> io::Result<()> {
+        let (compressor, mut buffer) = (&mut self.compressor, vec![0; PART_BYTES]);
+        let compress = || {
+            let length = input.read(&mut buffer)?;
+            compressor.write_all(&buffer[..length])?;
+            let next = Vec::with_capacity(PART_BYTES + PART_BYTES / 2);
+            Ok((length > 0).then(|| std::mem::replace(compressor.get_mut(), next)))
+        };
+        pipeline::run(compress, |mut parts| {
+            while let part @ [_, ..] = parts.fill_buf()? {
+                self.stored.put(part)?;
+                let length = part.len();
+                parts.consume(length);
+            }
+            Ok(())
+        })
     }
 
     /// Writes the end, flushes the output and returns it.
     pub fn finish(self) -> io::Result<(W, Summary)> {
-        let mut plain = self.content.finish()?;
-        let unpadded = (plain.bytes + 8) % PADDING_UNIT;
-        let padding = (PADDING_UNIT + REMAINDER - unpadded) % PADDING_UNIT;
-        write_skippable(&mut plain, &vec![0; padding as usize])?;
-        let Counted { inner, bytes } = plain.inner.finish()?;
-        let Hashed {
-            mut output, hash, ..
-        } = inner;
-        output.flush()?;
-        let hash = hash.finish();
+        let Self {
+            compressor,
+            mut stored,
+        } = self;
+        stored.put(&compressor.finish()?)?;
+        stored.cipher.finish()?;
+        stored.take_pending()?;
+        stored.output.flush()?;
+        let (hash, bytes) = (stored.hash.finish(), stored.bytes);
         let sha256 = String::from_iter(hash.as_ref().iter().map(|byte| format!("{byte:02x}")));
-        Ok((output, Summary { bytes, sha256 }))
+        Ok((stored.output, Summary { bytes, sha256 }))
+    }
+
+    fn store_compressed(&mut self) -> io::Result<()> {
+        self.stored.put(self.compressor.get_ref())?;
+        self.compressor.get_mut().clear();
+        Ok(())
     }
 }
 
 impl<W: Write> Write for Writer<W> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.content.write(bytes)
+        let written = self.compressor.write(bytes)?;
+        self.store_compressed().map(|()| written)
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        self.content.flush()
+        self.compressor.flush()?;
+        self.store_compressed()?;
+        self.stored.output.flush()
     }
 }
 
-fn write_skippable(output: &mut impl Write, frame: &[u8]) -> io::Result<()> {
-    output.write_all(&SKIPPABLE)?;
-    output.write_all(&(frame.len() as u32).to_le_bytes())?;
-    output.write_all(frame)
-}
+impl<W: Write> Stored<W> {
+    fn put(&mut self, plain: &[u8]) -> io::Result<()> {
+        self.cipher.encrypt(plain)?;
+        self.take_pending()
+    }
 
-struct Counted<W> {
-    inner: W,
-    bytes: u64,
-}
-
-impl<W> Counted<W> {
-    fn new(inner: W) -> Self {
-        Self { inner, bytes: 0 }
+    fn take_pending(&mut self) -> io::Result<()> {
+        let mut pending = self.cipher.pending.bytes();
+        self.output.write_all(&pending)?;
+        self.hash.update(&pending);
+        self.bytes += pending.len() as u64;
+        pending.clear();
+        Ok(())
     }
 }
 
-impl<W: Write> Write for Counted<W> {
+impl Cipher {
+    fn new(key: &Key) -> io::Result<Self> {
+        let (recipient, pending) = (key.0[0].to_public(), Pending::default());
+        let recipients = iter::once(&recipient as &dyn age::Recipient);
+        let encryptor = age::Encryptor::with_recipients(recipients).map_err(io::Error::other)?;
+        Ok(Self {
+            stream: Some(encryptor.wrap_output(pending.clone())?),
+            pending,
+            plain_bytes: 0,
+        })
+    }
+
+    #[inline(never)]
+    fn encrypt(&mut self, plain: &[u8]) -> io::Result<()> {
+        self.plain_bytes += plain.len() as u64;
+        self.stream
+            .as_mut()
+            .ok_or(io::ErrorKind::BrokenPipe)?
+            .write_all(plain)
+    }
+
+    /// Adds the padding and the last chunk.
+    fn finish(&mut self) -> io::Result<()> {
+        let unpadded = (self.plain_bytes + 8) % PADDING_UNIT;
+        let padding = (PADDING_UNIT + REMAINDER - unpadded) % PADDING_UNIT;
+        self.encrypt(&skippable(&vec![0; padding as usize]))?;
+        self.stream
+            .take()
+            .ok_or(io::ErrorKind::BrokenPipe)?
+            .finish()
+            .map(drop)
+    }
+}
+
+impl Pending {
+    fn bytes(&self) -> MutexGuard<'_, Vec<u8>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Write for Pending {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let written = self.inner.write(bytes)?;
-        self.bytes += written as u64;
-        Ok(written)
+        self.bytes().write(bytes)
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        self.inner.flush()
+        Ok(())
     }
 }
 
-struct Hashed<W> {
-    output: W,
-    hash: Context,
-    /// The first error of `output`.
-    failure: Arc<OnceLock<(io::ErrorKind, String)>>,
-}
-
-impl<W: Write> Write for Hashed<W> {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let written = self.output.write(bytes).inspect_err(|error| {
-            self.failure
-                .get_or_init(|| (error.kind(), error.to_string()));
-        })?;
-        self.hash.update(&bytes[..written]);
-        Ok(written)
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        self.output.flush()
-    }
+fn skippable(frame: &[u8]) -> Vec<u8> {
+    [&SKIPPABLE[..], &(frame.len() as u32).to_le_bytes(), frame].concat()
 }

@@ -220,6 +220,7 @@ fn write_data(
             file.write_all_at(&data[..length], extent.start)
                 .map_err(failed("write", path))?;
             input.consume(length);
+            crate::write_ahead(file, extent.start, extent.start + length as u64);
             extent.start += length as u64;
         }
     }

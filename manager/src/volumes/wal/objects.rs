@@ -28,7 +28,7 @@ pub(super) struct Archives {
     pub(super) volume: String,
 }
 
-pub(super) type Reader = sealed::Reader<Blocking<Download>>;
+pub(super) type Reader = sealed::Reader<'static>;
 
 /// Why a replay has failed. The kind says whether another one may work.
 #[derive(Debug, thiserror::Error)]

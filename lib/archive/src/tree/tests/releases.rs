@@ -18,7 +18,7 @@ const FILES: &str =
     mkfifo pipe; truncate -s 1M sparse; printf end >>sparse
     chmod -R u=rwX,g=rX,o= .; find . -exec touch -h -d @1700000000.5 {} +";
 
-fn open(dir: &Path, file: &str, kind: Kind, volume: &str) -> Reader<File> {
+fn open(dir: &Path, file: &str, kind: Kind, volume: &str) -> Reader<'static> {
     let key = fs::read_to_string(dir.join("backups/key")).unwrap();
     let file = File::open(dir.join("backups").join(file)).unwrap();
     let reader = Reader::open(file, &key.trim().parse::<Key>().unwrap()).unwrap();
