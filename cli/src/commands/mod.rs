@@ -54,6 +54,7 @@ pub(crate) mod up;
 mod update;
 pub(crate) mod volume;
 mod volume_data;
+mod volume_export;
 mod volume_restore;
 
 use std::fmt::Display;

@@ -16,6 +16,7 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 
 use super::backup_file::BackupFile;
 use super::volume_data::{Destination, Ended, bucket, confirm, follow};
+use super::volume_export::export_here;
 use crate::args::{LoadFlags, SavedVolume, VolumeExportArgs, VolumeRestoreArgs, VolumeVerifyArgs};
 use crate::client::{Client, call};
 
@@ -72,6 +73,11 @@ pub(super) async fn export(args: &VolumeExportArgs, client: &Client) -> Result<v
         is_export: true,
         ..request(&args.saved)?
     };
+    if let Some(Location::Path(path)) = &args.saved.location
+        && let Some(done) = export_here(path, request.key.as_deref(), client).await
+    {
+        return done;
+    }
     converse(request, &args.saved, args.quiet, client).await
 }
 
