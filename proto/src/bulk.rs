@@ -14,12 +14,14 @@
 
 use std::io;
 use std::pin::Pin;
+use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
 use crc32fast::Hasher;
 use prost::Message;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
+use tokio::time::timeout;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_stream::{Stream, StreamExt};
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -33,6 +35,9 @@ const FRAME_BYTES: usize = 256 << 10;
 
 /// Maximum number of frames that wait for the connection.
 const WAITING: usize = 4;
+
+/// How long a further receiver of a relayed body may hold up the main one.
+const COPY_STALL: Duration = Duration::from_secs(3);
 
 /// The frames that one side sends, for the request of a call. A server [answers](answer) with them.
 pub type Frames = ReceiverStream<v1::BulkFrame>;
@@ -262,6 +267,18 @@ impl Inlet {
     /// # Errors
     /// Those of this side as the outer error, and those of `to` as the inner one.
     pub async fn relay(&mut self, to: &Outlet) -> io::Result<io::Result<u64>> {
+        self.relay_with_copies(to, &mut Vec::new()).await
+    }
+
+    /// Like [`relay`](Self::relay), and sends the body to further links as well. One that fails or stalls is dropped.
+    ///
+    /// # Errors
+    /// As for [`relay`](Self::relay).
+    pub async fn relay_with_copies(
+        &mut self,
+        to: &Outlet,
+        copies: &mut Vec<Link>,
+    ) -> io::Result<io::Result<u64>> {
         loop {
             let frame = self.frame().await?;
             let length = match &frame {
@@ -269,6 +286,12 @@ impl Inlet {
                 Kind::End(end) => Some(end.bytes),
                 _ => return Err(invalid("a message arrived where data was expected")),
             };
+            for copy in std::mem::take(copies) {
+                let output = &copy.output;
+                if let Ok(Ok(())) = timeout(COPY_STALL, output.frame(frame.clone())).await {
+                    copies.push(copy);
+                }
+            }
             match (to.frame(frame).await, length) {
                 (Ok(()), None) => {}
                 (Ok(()), Some(length)) => return Ok(Ok(length)),

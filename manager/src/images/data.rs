@@ -179,9 +179,14 @@ async fn upload(store: ImageStore, mut client: Link) -> Result<()> {
     let digest = digest(&offer.digest)?;
     let (node, mut link, has) = store.first_holder(&digest, offer.bytes).await?;
     client.output.send(&has).await.map_err(lost)?;
-    let bytes = match has.is_complete {
-        true => has.bytes,
-        false => link.fill(&mut client.input, CLIENT).await?,
+    let bytes = if has.is_complete {
+        has.bytes
+    } else {
+        let copies = store
+            .further_holders((&digest, offer.bytes), &node, has.chunks)
+            .await;
+        link.fill_with_copies(&mut client.input, CLIENT, copies)
+            .await?
     };
     drop(link);
     let first = BlobCopy {

@@ -3,6 +3,7 @@
 use std::io;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use swarmlet_core::images::{self, NodeFile, RESERVE_BYTES};
 use swarmlet_core::model::{BlobCopy, Digest, NodeId};
 use swarmlet_core::operations::hostname;
@@ -16,6 +17,9 @@ use super::{ImageStore, Result};
 
 /// How long a node may take to verify a blob before the next holder is tried. It continues alone.
 const CHECK_WAIT: Duration = Duration::from_secs(5);
+
+/// How long an upload waits for a node that could get its copy at the same time.
+const OFFER_WAIT: Duration = Duration::from_secs(1);
 
 /// Nodes that may fail to take a blob in one go. If the holders are at fault, every node of the cluster would.
 pub(super) const MAX_FAILURES: usize = 10;
@@ -66,17 +70,32 @@ impl NodeLink {
 
     /// Passes a body to the node, and returns the size of its file. `sender` names the other end in errors.
     pub(super) async fn fill(&mut self, from: &mut Inlet, sender: &str) -> Result<u64> {
+        self.fill_with_copies(from, sender, Vec::new()).await
+    }
+
+    /// Like [`fill`](Self::fill), with further nodes that wait for the same body. Their failures do not count.
+    pub(super) async fn fill_with_copies(
+        &mut self,
+        from: &mut Inlet,
+        sender: &str,
+        mut copies: Vec<Link>,
+    ) -> Result<u64> {
         let Link { input, output } = &mut self.link;
         let relay = async {
             // If the node's side has ended, its reply has the reason.
-            let relayed = from.relay(output).await;
+            let relayed = from.relay_with_copies(output, &mut copies).await;
             relayed.map(drop).map_err(|error| blame(sender, &error))
         };
         let reply = async {
             let reply = input.message::<v1::BlobReply>().await;
             reply.map_err(|error| blame(&self.hostname, &error))
         };
-        Ok(tokio::try_join!(relay, reply)?.1.bytes)
+        let bytes = tokio::try_join!(relay, reply)?.1.bytes;
+        for mut copy in copies {
+            // Closing the link could cut off its last frames.
+            let _unfinished = timeout(CHECK_WAIT, copy.input.message::<v1::BlobReply>()).await;
+        }
+        Ok(bytes)
     }
 
     /// Lends a whole blob of the node to code that blocks.
@@ -137,6 +156,31 @@ impl ImageStore {
         let hostname = hostname(&self.raft.state(), node);
         let link = self.bulk.connect(node, &hostname).await?;
         Ok(NodeLink { hostname, link })
+    }
+
+    /// Links to the other nodes that should hold a new blob, and that continue after as many chunks as its first holder.
+    /// They save time only: [`spread`](Self::spread) finds their files, and makes the copies that are still missing.
+    pub(super) async fn further_holders(
+        &self,
+        (digest, bytes): (&Digest, u64),
+        first: &NodeId,
+        chunks: u64,
+    ) -> Vec<Link> {
+        let offer = async |node: NodeId| {
+            let mut link = self.connect(&node).await.ok()?;
+            let has = link.offer(digest, bytes).await.ok()?;
+            (!has.is_complete && has.chunks == chunks).then_some(link.link)
+        };
+        let targets = images::targets(&self.raft.state(), std::slice::from_ref(first), &[]);
+        let offers = targets
+            .into_iter()
+            .map(|node| timeout(OFFER_WAIT, offer(node)));
+        join_all(offers)
+            .await
+            .into_iter()
+            .flatten()
+            .flatten()
+            .collect()
     }
 
     /// The holders to read a blob from, the best first.

@@ -70,3 +70,33 @@ async fn a_dropped_guard_ends_blocked_readers_and_writers() {
     assert!(is_broken(&written.await.unwrap().unwrap_err()));
     assert!(is_broken(&received.await.unwrap().0.unwrap_err()));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_copy_that_fails_or_stalls_does_not_hold_up_a_relayed_body() {
+    let [
+        (sender, mut source),
+        (main, at_main),
+        (good, at_good),
+        (stalled, _unread),
+        (lost, at_lost),
+    ] = [(); 5].map(|()| Link::pair());
+    drop(at_lost);
+    let send = async {
+        let mut body = sender.output.body();
+        body.send(vec![7; 20 * FRAME_BYTES].into()).await.unwrap();
+        body.finish().await.unwrap()
+    };
+    let receive = async |mut link: Link| {
+        let mut length = 0;
+        while let Part::Data(data) = link.input.part().await.unwrap() {
+            length += data.len() as u64;
+        }
+        length
+    };
+    let mut copies = vec![stalled, lost, good];
+    let relay = source.input.relay_with_copies(&main.output, &mut copies);
+    let (sent, relayed, first, second) =
+        tokio::join!(send, relay, receive(at_main), receive(at_good));
+    assert_eq!([relayed.unwrap().unwrap(), first, second], [sent; 3]);
+    assert_eq!(copies.len(), 1);
+}

@@ -6,7 +6,7 @@
 //!
 //! ```text
 //! push     client ─ offer ─▶ leader: what is missing, does it fit, lease
-//!          client ══ blob ══▶ manager ══▶ first holder ══▶ manager ══▶ other holders
+//!          client ══ blob ══▶ manager ══▶ all holders; one that falls behind gets a copy from another afterwards
 //!          client ─ name ──▶ leader: every blob has a holder
 //! deploy   leader: name ─▶ NAME@ID and the digests, in the specification (`names.rs`)
 //! run      node ─ fetch ─▶ manager: has it a task that needs this? ─▶ holder ══▶ manager ══▶ node
