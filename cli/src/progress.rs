@@ -29,7 +29,10 @@ pub(crate) use source::state_of;
 use source::{Answer, Question, Source};
 use work_logs::WorkLogs;
 
-/// The shortest time between two questions to the leader.
+/// The shortest time between two questions to the leader. A deployment that starts no task ends within a few of these.
+const FIRST_PAUSE: Duration = Duration::from_millis(5);
+
+/// The usual one.
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// The longest one. Several long deployments would otherwise keep a small manager busy with their questions.
@@ -357,9 +360,9 @@ impl Waiting<'_> {
                 logs.update(self.client, &answer.reports, display.bars());
             }
             // A manager that needs long for an answer gets as much time for its other work. Otherwise the pause adds
-            // at most 2 % to the wait.
-            let pause = asked.elapsed().max(began.elapsed() / 50);
-            sleep(pause.clamp(PAUSE, MAX_PAUSE)).await;
+            // at most a quarter to a short wait, and 2 % to a long one.
+            let usual = (began.elapsed() / 4).min(PAUSE).max(began.elapsed() / 50);
+            sleep(usual.max(asked.elapsed()).clamp(FIRST_PAUSE, MAX_PAUSE)).await;
         }
     }
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use swarmlet_core::autoscale;
 use swarmlet_core::model::RuntimeKind;
 use swarmlet_core::usage::Traffic;
+use swarmlet_primitives::Pace;
 use swarmlet_proto::{beat, clock, v1};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -35,7 +36,7 @@ impl Session {
         mut inbound: Streaming<v1::ManagerMessage>,
     ) -> SessionError {
         let mut sent = 0;
-        let mut next_batch = Instant::now();
+        let mut pace = Pace::new(BATCH_DELAY, Instant::now());
         // Messages of the last session may have been lost, so everything is sent again.
         self.statuses.mark_changed();
         self.reports.mark_changed();
@@ -54,12 +55,12 @@ impl Session {
                 Ok(()) = self.statuses.changed(), if batch_at.is_none() => {
                     // The first status after a pause is sent immediately, so that connections to a container that has
                     // died stop as soon as possible.
-                    batch_at = Some(next_batch);
+                    batch_at = Some(pace.next());
                     Ok(())
                 }
                 () = tokio::time::sleep_until(batch_at.unwrap_or_else(Instant::now)), if batch_at.is_some() => {
                     batch_at = None;
-                    next_batch = Instant::now() + BATCH_DELAY;
+                    pace.note(Instant::now());
                     self.send_statuses(link, &mut sent).await
                 }
                 Ok(()) = self.reports.changed() => {

@@ -20,8 +20,8 @@ use crate::args::RunArgs;
 use crate::client::{Client, ClientError, call, repeat, status_error};
 use crate::waiting::Wait;
 
-/// Pause between two questions for the task. A user waits for each step.
-const LOOK: Duration = Duration::from_millis(100);
+/// The shortest and the longest pause between two questions for the task. A user waits for each step.
+const LOOK: (Duration, Duration) = (Duration::from_millis(3), Duration::from_millis(100));
 
 /// How long the task may take to start before the user is told why.
 const SILENCE: Duration = Duration::from_secs(3);
@@ -120,10 +120,11 @@ impl Job<'_> {
     async fn start(&mut self) -> Result<Session> {
         let _wait = Wait::open(format!("task {} to get its image and start", self.name));
         let placing = Wait::at_most(PLACE_WITHIN, format!("a node for task {}", self.name));
+        let began = Instant::now();
         let task = loop {
             match self.look().await? {
                 Some(task) if task.node.is_some() => break task,
-                _ => sleep(LOOK).await,
+                _ => pause(began).await,
             }
         };
         drop(placing);
@@ -144,7 +145,7 @@ impl Job<'_> {
     /// Returns once it is certain that the task will not start.
     async fn failure(&mut self) -> anyhow::Error {
         loop {
-            sleep(LOOK).await;
+            sleep(LOOK.1).await;
             if let Err(error) = self.look().await {
                 return error;
             }
@@ -184,7 +185,7 @@ impl Job<'_> {
 
     /// Why the cluster has stopped the command; `None` if it has exited normally, or the managers cannot tell.
     async fn stop_reason(&self) -> Option<String> {
-        let (node, end) = (self.node.as_ref()?, Instant::now() + END_WAIT);
+        let (node, began) = (self.node.as_ref()?, Instant::now());
         loop {
             let tasks = self.client.tasks("", node.as_str()).await.ok()?;
             let own = tasks
@@ -198,7 +199,7 @@ impl Job<'_> {
                 TaskState::Complete => return None,
                 TaskState::Failed => return task.interruption,
                 // Only the node knows whether the command was faster than the signal.
-                _ if task.is_live() && Instant::now() < end => sleep(LOOK).await,
+                _ if task.is_live() && began.elapsed() < END_WAIT => pause(began).await,
                 _ => {
                     let other = "stopped early, because its service was removed or it had to leave its node";
                     return Some(task.interruption.unwrap_or_else(|| other.to_owned()));
@@ -221,10 +222,11 @@ impl Job<'_> {
         };
         let is_left = |task: &Task| task.is_live() && task.service.as_str() == self.id;
         let ended = async {
+            let began = Instant::now();
             while let Ok(tasks) = self.client.tasks("", node.as_str()).await
                 && tasks.iter().any(is_left)
             {
-                sleep(LOOK).await;
+                pause(began).await;
             }
         };
         let _wait = Wait::at_most(END_WAIT, format!("task {} to stop", self.name));
@@ -233,6 +235,11 @@ impl Job<'_> {
             eprintln!("warning: task {name} has not stopped yet: see `swarmlet node ps {node}`");
         }
     }
+}
+
+/// Waits before the next question. Most steps take milliseconds, so this adds only an eighth to the wait since `began`.
+async fn pause(began: Instant) {
+    sleep((began.elapsed() / 8).clamp(LOOK.0, LOOK.1)).await;
 }
 
 /// Waits for the message that the container has started.

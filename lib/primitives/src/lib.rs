@@ -6,8 +6,10 @@ mod backoff;
 pub mod byte_size;
 mod cidr;
 pub mod drill;
+mod pace;
 mod ring;
 
 pub use backoff::Backoff;
 pub use cidr::{Cidr, InvalidCidr, is_public};
+pub use pace::Pace;
 pub use ring::{RingRestarts, RingStart};

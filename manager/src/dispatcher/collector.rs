@@ -14,6 +14,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 
 use swarmlet_core::model::NodeId;
+use swarmlet_primitives::Pace;
 use swarmlet_proto::v1;
 use swarmlet_proto::v1::peer_client::PeerClient;
 
@@ -184,15 +185,15 @@ pub(crate) async fn run(
     let mut leadership = raft.watch_leadership();
     let work = async {
         let mut known: Option<(u64, Option<u64>)> = None;
-        let mut not_before = Instant::now();
+        let mut pace = Pace::new(INTERVAL, Instant::now());
         loop {
             tokio::select! {
                 () = collector.shared.filled.notified() => {}
                 changed = leadership.changed() => if changed.is_err() { return },
             }
             // A pause after the delivery would wake the process once more for each heartbeat.
-            if Instant::now() < not_before {
-                sleep_until(not_before).await;
+            if Instant::now() < pace.next() {
+                sleep_until(pace.next()).await;
             }
             let now = *leadership.borrow_and_update();
             let current = (now.term, now.leader.as_ref().map(|leader| leader.raft_id));
@@ -204,7 +205,7 @@ pub(crate) async fn run(
             if !deliver(&collector, &now, &intake, &dialer).await {
                 sleep(RETRY).await;
             }
-            not_before = Instant::now() + INTERVAL;
+            pace.note(Instant::now());
         }
     };
     tokio::select! {

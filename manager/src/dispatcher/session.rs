@@ -16,6 +16,7 @@ use tonic::{Status, Streaming};
 use swarmlet_core::model::{ErrorKind, NodeDescription, NodeId, NodeState, Version, VolumeList};
 use swarmlet_core::state::State;
 use swarmlet_core::{schema, volumes};
+use swarmlet_primitives::Pace;
 use swarmlet_proto::convert::LenientReader;
 use swarmlet_proto::error_kind;
 use swarmlet_proto::v1;
@@ -313,14 +314,14 @@ impl Session {
             self.send(message).await?;
         }
         place.welcomed(&self.outbound);
-        let mut not_before = Instant::now();
+        let mut pace = Pace::new(INTERVAL, Instant::now());
         loop {
             tokio::select! {
                 changed = states.changed() => changed.map_err(|_| stopping())?,
                 changed = feed.changed() => changed.map_err(|_| stopping())?,
             }
             let wait = feed.borrow().until_due(self.raft.now());
-            sleep_until(not_before.max(Instant::now() + wait)).await;
+            sleep_until(pace.next().max(Instant::now() + wait)).await;
             let state = states.borrow_and_update().clone();
             if !wait.is_zero() {
                 // Relays refuse a container that their table lacks, so a task must not be a whole period ahead of it.
@@ -330,9 +331,13 @@ impl Session {
             if self.raft.state().node(&self.node).is_none() {
                 return Err(removed(&self.node));
             }
-            for message in told.news(&state, &common)? {
+            let news = told.news(&state, &common)?;
+            let has_news = !news.is_empty();
+            for message in news {
                 self.send(message).await?;
-                not_before = Instant::now() + INTERVAL;
+            }
+            if has_news {
+                pace.note(Instant::now());
             }
         }
     }
