@@ -5,7 +5,6 @@ mod calls;
 mod cell;
 mod configuration;
 mod contender;
-mod distant;
 mod idle;
 mod killed;
 mod measure;
@@ -85,12 +84,6 @@ pub(crate) fn measure(session: &mut Session) -> Result<()> {
         idle::CELL,
         idle::measure,
     )?;
-    let table = few(
-        distant::TABLE,
-        distant::ABOUT,
-        &[Contender::Swarmlet, Contender::Nginx],
-    );
-    bench.compare(&table, distant::CELL, distant::measure)?;
     let table = few(crate::killed::TABLE, killed::ABOUT, &[Contender::Swarmlet]);
     bench.compare(&table, killed::CELL, killed::measure)?;
     for cell in calls::cells() {

@@ -16,6 +16,7 @@ mod cleanup;
 mod comparison;
 mod demo;
 mod disks;
+mod distance;
 mod docker_tools;
 mod engine_settings;
 mod engines;

@@ -39,7 +39,7 @@ const CREATE: &str = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-
         servers busybox sh -c 'busybox truncate -s 1G /run/video && exec nginx -c /site.conf'";
 
 /// The memory of the queues of all TCP sockets in the host's own network.
-fn queued(host: &Host) -> Result<u64> {
+pub(crate) fn queued(host: &Host) -> Result<u64> {
     let listed = host.run("ss", &["-Htnm"])?.success()?;
     let values = listed
         .split(['(', ','])

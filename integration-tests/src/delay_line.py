@@ -1,4 +1,4 @@
-"""Passes packets between the interfaces `near` and `far` after 25 ms, until standard input closes.
+"""Passes packets between the interfaces `near` and `far` after a delay, until standard input closes: SECONDS
 
 Not every kernel has netem.
 """
@@ -8,10 +8,10 @@ import fcntl
 import os
 import select
 import struct
+import sys
 import time
 from collections import deque
 
-DELAY_SECONDS = 0.025
 # linux/if_tun.h
 TUNSETIFF = 0x400454CA
 IFF_TUN = 0x0001
@@ -25,6 +25,7 @@ def create_interface(name: bytes) -> int:
 
 
 def main() -> None:
+    delay = float(sys.argv[1])
     near, far = create_interface(b"near"), create_interface(b"far")
     print("ready", flush=True)
     delayed: deque[tuple[float, int, bytes]] = deque()
@@ -36,7 +37,7 @@ def main() -> None:
         for source in readable:
             with contextlib.suppress(BlockingIOError):
                 for _ in range(64):
-                    delayed.append((time.monotonic() + DELAY_SECONDS, far if source == near else near, os.read(source, 2048)))
+                    delayed.append((time.monotonic() + delay, far if source == near else near, os.read(source, 9000)))
         while delayed and delayed[0][0] <= time.monotonic():
             _, sink, packet = delayed.popleft()
             # An interface that is still down loses its packets.
