@@ -29,7 +29,7 @@ SUITE_TARGETS = test-fast test-loopback test-packets test-tour test-simulation t
 .PHONY: help build deb release demo check check-format check-scripts check-clippy advisories fuzz mutants \
 	test test-long qualify test-core test-hosts test-share test-sid-engine test-machines test-arm64 test-template $(SUITE_TARGETS) \
 	faults-doc generate kernel-program record-interfaces deny python \
-	bench bench-core bench-lb bench-tls bench-outliers bench-mesh bench-network bench-node bench-cluster bench-scale bench-binaries
+	bench bench-core bench-lb bench-tls bench-distance bench-outliers bench-mesh bench-network bench-node bench-cluster bench-commands bench-scale bench-binaries
 
 # The compiler's allocator is faster with huge pages, which most systems give only on request.
 demo check-clippy test test-long qualify $(SUITE_TARGETS): export MALLOC_CONF = thp:always,metadata_thp:always
@@ -218,7 +218,7 @@ faults-doc: ## Writes target/faults.md from the measurements of the last test-ho
 BENCH_OUT = $(abspath $(TARGET_DIR))/bench
 BENCH = SWARMLET_BIN='$(OPTIMISED_PROGRAM)' $(DEBUG)/bench $(@:bench-%=%) --out $(BENCH_OUT) $(if $(ROUNDS),--rounds $(ROUNDS)) $(ARGS)
 
-bench: bench-core bench-lb bench-tls bench-outliers bench-mesh bench-network bench-node bench-cluster bench-scale bench-wal ## Every benchmark (as root).
+bench: bench-core bench-lb bench-tls bench-distance bench-outliers bench-mesh bench-network bench-node bench-cluster bench-commands bench-scale bench-wal ## Every benchmark (as root).
 
 bench-core: ## Decisions over large clusters, and how their time grows.
 	SWARMLET_BENCH_OUT=$(BENCH_OUT) $(CARGO) bench --locked -p swarmlet-core --bench passes --bench placement
@@ -227,6 +227,9 @@ bench-lb: bench-binaries ## The balancer compared with HAProxy, nginx and nft (a
 	$(BENCH)
 
 bench-tls: bench-binaries ## The cost of HTTPS and of routes, compared with HAProxy and nginx (as root).
+	$(BENCH)
+
+bench-distance: bench-binaries ## Transfers with round trips of 20 to 200 ms, compared with HAProxy and nginx (as root; 5 minutes a round).
 	$(BENCH)
 
 bench-outliers: bench-binaries ## One bad server of ten, compared with HAProxy and nginx (as root; 8 minutes a round).
@@ -242,6 +245,9 @@ bench-node: bench-binaries ## A node's balancer: 1,000 ports published, 20 upgra
 	$(BENCH)
 
 bench-cluster: bench-binaries ## A cluster compared with Docker Swarm on the same engines (as root; 15 minutes). ARGS=--moves: a volume's move. ARGS=--images: a built image. ARGS=--backups: live backups. ARGS=--deploy: a changed line.
+	$(BENCH)
+
+bench-commands: bench-binaries ## Commands through each interface, compared with Docker and plain tools (as root; 25 minutes).
 	$(BENCH)
 
 bench-scale: bench-binaries ## Idle nodes compared with Docker Swarm; 100 nodes with 1,000 tasks (as root; 10 minutes). ARGS=--nodes=200.

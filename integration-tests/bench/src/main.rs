@@ -9,6 +9,8 @@ mod busy;
 mod chart;
 mod client;
 mod cluster;
+mod commands;
+mod distance;
 mod killed;
 mod lb;
 mod mesh;
@@ -43,6 +45,8 @@ enum Command {
     Lb(Options),
     /// The cost of HTTPS and of routes, compared with HAProxy.
     Tls(Options),
+    /// Uploads and downloads with a long round trip, compared with HAProxy and nginx.
+    Distance(Options),
     /// Clients of ten servers of which one is bad, compared with HAProxy and nginx.
     Outliers(Options),
     /// Published ports of a cluster, compared with nft and HAProxy.
@@ -63,6 +67,8 @@ enum Command {
         #[command(flatten)]
         instead: cluster::Instead,
     },
+    /// Commands through each interface, compared with Docker and plain tools.
+    Commands(Options),
     /// What idle nodes cost, compared with Docker Swarm, and how a large cluster works.
     Scale {
         #[command(flatten)]
@@ -80,6 +86,8 @@ fn main() -> Result<()> {
     match Command::parse() {
         Command::Lb(options) => Session::run(lb::SUBJECT, options, lb::measure),
         Command::Tls(options) => Session::run(tls::SUBJECT, options, tls::measure),
+        Command::Distance(options) => Session::run(distance::SUBJECT, options, distance::measure),
+        Command::Commands(options) => Session::run(commands::SUBJECT, options, commands::measure),
         Command::Outliers(options) => Session::run(outliers::SUBJECT, options, outliers::measure),
         Command::Mesh(options) => Session::run(mesh::SUBJECT, options, mesh::measure),
         Command::Network(options) => Session::run(network::SUBJECT, options, network::measure),

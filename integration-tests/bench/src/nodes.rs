@@ -21,6 +21,12 @@ pub(crate) fn traffic_image() -> Result<Image> {
     Ok(Image::new("traffic", &env::current_exe()?, &split(&words)))
 }
 
+/// `sink`: a server for transfers over HTTP, and for datagrams.
+pub(crate) fn sink_image() -> Result<Image> {
+    let words = format!("traffic sink --port {SERVER_PORT}");
+    Ok(Image::new("sink", &env::current_exe()?, &split(&words)))
+}
+
 /// Runs `swarmlet WORDS`, which must succeed.
 pub(crate) fn swarmlet(host: &Host, words: &str) -> Result<String> {
     Ok(host.swarmlet(&split(words))?.success()?.trim().to_owned())

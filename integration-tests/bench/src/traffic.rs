@@ -10,6 +10,8 @@
 mod backend;
 mod bulk;
 mod client;
+mod datagrams;
+mod http;
 mod idle;
 mod keep;
 mod paced;
@@ -53,6 +55,14 @@ pub(crate) enum Command {
         #[arg(long)]
         ports: u16,
     },
+    /// Answers GET with data without end, and discards the bodies of other requests. Returns datagrams to their sender.
+    Sink {
+        /// For TCP and UDP.
+        #[arg(long)]
+        port: u16,
+    },
+    /// Sends datagrams to a `sink`, and waits for each answer.
+    Datagrams(datagrams::Exchange),
     /// A connection for each request, as fast as they are answered.
     Short {
         #[command(flatten)]
@@ -126,6 +136,11 @@ pub(crate) fn run(command: Command) -> Result<()> {
             };
             return backend::serve(port, ports, until);
         }
+        Command::Sink { port } => {
+            std::thread::spawn(move || datagrams::echo(port));
+            return http::serve(port);
+        }
+        Command::Datagrams(exchange) => return exchange.run(),
         Command::Idle {
             target,
             connections,
