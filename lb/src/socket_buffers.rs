@@ -2,12 +2,14 @@
 //!
 //! The kernel fills the buffers of all sockets on the way: up to 4 MiB for sending and 6 to 32 MiB for receiving. Fixed
 //! small buffers would slow down distant peers. So only the unsent part of a send buffer is limited, and not the bytes in
-//! flight. The kernel adapts a receive buffer as usual, and it is fixed only while it is larger than allowed:
+//! flight. A receive buffer depends on its sender:
 //!
-//! | the sender | its buffer may have |
-//! |---|---|
-//! | is nearby | [`NEARBY_BUFFER_LEN`], and its share of the [budget](crate::budget) |
-//! | is distant | its share of the budget |
+//! | the sender | its buffer grows | up to |
+//! |---|---|---|
+//! | is distant | as the kernel sees fit; it is fixed only while it is too large | its share of the [budget](crate::budget) |
+//! | is nearby | by half of the bytes that are read | its share, and [`NEARBY_BUFFER_LEN`] |
+//!
+//! The kernel would enlarge a buffer tenfold within one read, and a nearby sender can fill it before that read returns.
 //!
 //! A buffer fills only while the process does not read it. So it is reserved from a read until the process waits for the
 //! sender again, and idle connections reserve nothing, however large their buffers are.
@@ -15,11 +17,11 @@
 use std::{
     io,
     os::fd::{AsFd, BorrowedFd},
-    sync::Arc,
+    sync::{Arc, LazyLock},
     time::Duration,
 };
 
-use rustix::net::sockopt;
+use rustix::net::{AddressFamily, SocketType, socket, sockopt};
 use socket2::SockRef;
 use swarmlet_sockets::options;
 
@@ -45,6 +47,15 @@ const CHECK_AFTER: usize = 32 * 1024;
 /// usual value, a limited buffer has only 416 KiB, which slows down the zones of a region.
 pub const NEEDED_RMEM_MAX: usize = NEARBY_BUFFER_LEN / 2;
 
+/// Without [`NEEDED_RMEM_MAX`], the kernel sizes the buffers for nearby senders too, until they exceed their limit.
+static CAN_SIZE_BUFFERS: LazyLock<bool> = LazyLock::new(|| {
+    let granted = socket(AddressFamily::UNIX, SocketType::STREAM, None).and_then(|socket| {
+        sockopt::set_socket_recv_buffer_size(&socket, NEEDED_RMEM_MAX)?;
+        sockopt::socket_recv_buffer_size(&socket)
+    });
+    !granted.is_ok_and(|len| len < NEARBY_BUFFER_LEN)
+});
+
 /// Limits the receive buffer of one socket. Short connections need no system call for it.
 #[derive(Debug)]
 pub struct ReceiveLimit {
@@ -68,6 +79,10 @@ enum Sizing {
     Kernel,
     /// The kernel had chosen `wanted`, which is not allowed.
     Limit {
+        wanted: usize,
+    },
+    /// `wanted` follows the bytes that were read.
+    Steps {
         wanted: usize,
     },
     /// See [`limit_local_receive_buffer`].
@@ -108,11 +123,14 @@ impl ReceiveLimit {
 
     /// Asks the kernel for the size of the buffer, limits it, and reserves it. A failed call costs only memory or speed.
     pub(crate) fn check(&mut self, socket: BorrowedFd<'_>) {
-        self.unchecked = 0;
+        let read = std::mem::take(&mut self.unchecked);
         let len = || sockopt::socket_recv_buffer_size(socket).unwrap_or(0);
-        match &mut self.buffer {
-            Some(buffer) if buffer.sizing == Sizing::Kernel => buffer.len = len(),
-            Some(_) => {}
+        match self.buffer.as_deref_mut() {
+            Some(buffer) => match &mut buffer.sizing {
+                Sizing::Kernel => buffer.len = len(),
+                Sizing::Steps { wanted } => *wanted = wanted.saturating_add(read / 2),
+                Sizing::Limit { .. } | Sizing::Preset => {}
+            },
             None => self.buffer = Some(Box::new(ReceiveBuffer::inspect(socket, len()))),
         }
         self.reserve(socket);
@@ -132,9 +150,11 @@ impl ReceiveLimit {
         if next != *buffer {
             // This also fixes the size. The kernel drops what does not fit, and the peer sends it again.
             let _ = sockopt::set_socket_recv_buffer_size(socket, next.len / 2);
-            if next.sizing == Sizing::Kernel {
-                let _ = options::unlock_buffers(socket);
-            }
+            let _ = match next.sizing {
+                Sizing::Kernel => options::unlock_buffers(socket),
+                _ if next.len > buffer.len => options::set_window_clamp(socket, next.len),
+                _ => Ok(()),
+            };
             *buffer = next;
         }
         self.reservation.set(next.len + UNSENT_LEN);
@@ -144,19 +164,29 @@ impl ReceiveLimit {
 impl ReceiveBuffer {
     fn inspect(socket: BorrowedFd<'_>, len: usize) -> Self {
         let round_trip = options::shortest_round_trip(socket).unwrap_or_default();
-        let is_preset = options::is_receive_buffer_locked(socket).unwrap_or(false);
+        let distance = if round_trip < NEARBY_ROUND_TRIP {
+            Distance::Nearby
+        } else {
+            Distance::Distant
+        };
+        let (len, sizing) =
+            if options::is_receive_buffer_locked(socket).unwrap_or(len == LOCAL_BUFFER_LEN) {
+                (len, Sizing::Preset)
+            } else if distance == Distance::Nearby && *CAN_SIZE_BUFFERS {
+                // The first step fixes the size. It must not take back a window that the peer already has.
+                (
+                    0,
+                    Sizing::Steps {
+                        wanted: len.next_power_of_two(),
+                    },
+                )
+            } else {
+                (len, Sizing::Kernel)
+            };
         Self {
             len,
-            distance: if round_trip < NEARBY_ROUND_TRIP {
-                Distance::Nearby
-            } else {
-                Distance::Distant
-            },
-            sizing: if is_preset {
-                Sizing::Preset
-            } else {
-                Sizing::Kernel
-            },
+            distance,
+            sizing,
         }
     }
 
@@ -170,6 +200,10 @@ impl ReceiveBuffer {
         let wanted = match self.sizing {
             Sizing::Kernel => self.len,
             Sizing::Limit { wanted } => wanted,
+            Sizing::Steps { wanted } => {
+                let len = allowed.min(1 << wanted.ilog2());
+                return Self { len, ..self };
+            }
             Sizing::Preset => return self,
         };
         // Back at the size that it has chosen, the kernel continues as if it had never been interrupted.
@@ -214,6 +248,7 @@ mod tests {
     #[test]
     fn a_buffer_is_fixed_only_while_it_exceeds_its_share() {
         let limit = |kib: usize| Sizing::Limit { wanted: kib << 10 };
+        let steps = |kib: usize| Sizing::Steps { wanted: kib << 10 };
         for (distance, (kib, sizing), share_kib, expected) in [
             (
                 Distant,
@@ -245,6 +280,9 @@ mod tests {
             ),
             (Nearby, (2_500, limit(6_000)), 65_536, (2_500, limit(6_000))),
             (Nearby, (2_500, limit(6_000)), 600, (512, limit(6_000))),
+            (Nearby, (128, steps(300)), 65_536, (256, steps(300))),
+            (Nearby, (2_048, steps(4_096)), 65_536, (2_500, steps(4_096))),
+            (Nearby, (2_500, steps(9_000)), 0, (128, steps(9_000))),
             (Nearby, (256, Sizing::Preset), 0, (256, Sizing::Preset)),
         ] {
             let buffer = ReceiveBuffer {
@@ -262,6 +300,27 @@ mod tests {
     }
 
     #[test]
+    fn the_buffer_for_a_nearby_sender_grows_in_steps_up_to_its_limit() {
+        let (socket, _peer) = crate::socket::pair();
+        if !*CAN_SIZE_BUFFERS {
+            return eprintln!("skipped: net.core.rmem_max is too low");
+        }
+        let mut limit = ReceiveLimit::new(&Arc::new(Budget::new(256 << 20)));
+        let first = sockopt::socket_recv_buffer_size(&socket)
+            .unwrap()
+            .next_power_of_two();
+        let lens = [CHECK_AFTER, 2 * first, 1 << 30].map(|read| {
+            limit.note_read(&socket, read);
+            sockopt::socket_recv_buffer_size(&socket).unwrap()
+        });
+        assert_eq!(
+            lens,
+            [first, 2 * first, usize::MAX].map(|len| len.min(NEARBY_BUFFER_LEN))
+        );
+        assert_eq!(limit.distant_buffer_len(), None);
+    }
+
+    #[test]
     fn a_buffer_shrinks_while_the_budget_is_used_up_and_then_returns_to_the_kernel() {
         let (socket, _peer) = crate::socket::pair();
         let socket = socket.as_fd();
@@ -275,8 +334,16 @@ mod tests {
         };
         let budget = Arc::new(Budget::new(16 << 20));
         let (mut limit, mut other) = (ReceiveLimit::new(&budget), Reservation::new(&budget));
+        limit.buffer = Some(Box::new(ReceiveBuffer {
+            len: 0,
+            distance: Distant,
+            sizing: Sizing::Kernel,
+        }));
         limit.note_read(socket, CHECK_AFTER);
-        assert_eq!((state(), limit.distant_buffer_len()), ((400, false), None));
+        assert_eq!(
+            (state(), limit.distant_buffer_len()),
+            ((400, false), Some(400 << 10))
+        );
         assert_eq!(other.allowed(Distant) >> 10, (16_384 - 400 - 192) / 4);
         limit.note_waiting();
         assert_eq!(other.allowed(Distant), 4 << 20);

@@ -39,18 +39,30 @@ pub fn is_receive_buffer_locked(socket: BorrowedFd<'_>) -> io::Result<bool> {
 ///
 /// The kernel is older than Linux 5.14.
 pub fn unlock_buffers(socket: BorrowedFd<'_>) -> io::Result<()> {
-    let locks: c_int = 0;
-    let (value, len) = ((&raw const locks).cast(), size_of_val(&locks) as socklen_t);
+    set(socket, libc::SOL_SOCKET, libc::SO_BUF_LOCK, 0)
+}
+
+/// Sets the largest window that a socket offers. Most kernels raise it only when they enlarge the buffer themselves.
+///
+/// # Errors
+///
+/// The socket is not one for TCP.
+pub fn set_window_clamp(socket: BorrowedFd<'_>, bytes: usize) -> io::Result<()> {
+    set(
+        socket,
+        libc::IPPROTO_TCP,
+        libc::TCP_WINDOW_CLAMP,
+        bytes.try_into().unwrap_or(c_int::MAX),
+    )
+}
+
+fn set(socket: BorrowedFd<'_>, level: c_int, name: c_int, number: c_int) -> io::Result<()> {
+    let (value, len) = (
+        (&raw const number).cast(),
+        size_of_val(&number) as socklen_t,
+    );
     // SAFETY: the descriptor is open, and `value` points to `len` bytes, which the kernel only reads.
-    check(unsafe {
-        libc::setsockopt(
-            socket.as_raw_fd(),
-            libc::SOL_SOCKET,
-            libc::SO_BUF_LOCK,
-            value,
-            len,
-        )
-    })
+    check(unsafe { libc::setsockopt(socket.as_raw_fd(), level, name, value, len) })
 }
 
 /// The first words of an option. Those that the kernel does not have are 0.

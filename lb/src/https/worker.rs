@@ -93,11 +93,19 @@ impl Worker {
                 .collect();
             clients.retain(|client| client.held() > 0);
             clients.sort_unstable_by_key(|client| client.held());
+            let holders = clients.len();
             while excess > 0
                 && let Some(client) = clients.pop()
             {
                 excess = excess.saturating_sub(client.held());
                 client.shed.notify_one();
+            }
+            if clients.len() < holders {
+                let connections = holders - clients.len();
+                tracing::warn!(
+                    connections,
+                    "buffers exceed the memory limit: reset the connections that used the most"
+                );
             }
             drop(clients);
             tokio::time::sleep(SHED_PAUSE).await;
