@@ -5,7 +5,7 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use swarmlet_integration_tests::{CLIENT, DelayLine, Host, Image, resident_bytes};
+use swarmlet_integration_tests::{CLIENT, DelayLine, Host, Image, alone, resident_bytes};
 
 use crate::cluster::{Cluster, script};
 use crate::paused_downloads::queued;
@@ -28,7 +28,7 @@ http.server.ThreadingHTTPServer(("", 80), Handler).serve_forever()
 
 /// The first uploads run long enough for their buffers to grow. Each line of input ends a stage.
 const STALLING_CLIENT: &str = r#"
-import resource, selectors, socket, sys
+import contextlib, resource, selectors, socket, sys
 resource.setrlimit(resource.RLIMIT_NOFILE, (4096, 4096))
 zeros, open_uploads = bytes(1 << 20), []
 for count, taken in [(4, 100_000_000), (996, 300_000)]:
@@ -43,7 +43,9 @@ for count, taken in [(4, 100_000_000), (996, 300_000)]:
         open_uploads.append(upload)
     while ready := selector.select(3):
         for key, _ in ready:
-            key.fileobj.send(key.data.pop() if key.data else zeros)
+            with contextlib.suppress(BlockingIOError):
+                key.fileobj.send(key.data[0] if key.data else zeros)
+                key.data.clear()
     print("stalled", flush=True)
     sys.stdin.readline()
 "#;
@@ -80,7 +82,7 @@ fn start() -> Result<(Cluster, DelayLine)> {
 }
 
 /// What the host holds in sockets and in the balancer, after each stage of the client.
-fn stall(cluster: &Cluster, host: &Host, port: u16) -> Result<[u64; 2]> {
+fn stall(cluster: &Cluster, host: &Host, port: u16) -> Result<[[u64; 2]; 2]> {
     let mut command = cluster.hosts.client().command("python3");
     command.args([
         "-c",
@@ -107,22 +109,26 @@ fn stall(cluster: &Cluster, host: &Host, port: u16) -> Result<[u64; 2]> {
         std::io::Write::write_all(client.stdin.as_mut().context("no input")?, b"\n")?;
         Ok(held)
     };
-    let (few, all) = (stage()?[0], stage()?.iter().sum());
+    let stages = [stage()?, stage()?];
     client.wait()?;
-    Ok([few, all])
+    Ok(stages)
 }
 
 fn stalled_uploads(port: u16) -> Result<()> {
+    // The kernel's limit of memory for TCP covers all namespaces.
+    alone();
     let (cluster, _line) = start()?;
-    let [few, all] = stall(&cluster, &cluster.hosts[0], port)?;
+    let [[few, _], [sockets, resident]] = stall(&cluster, &cluster.hosts[0], port)?;
     ensure!(
         few > 4 * (3 << 20),
         "distant uploads have buffers like nearby ones: {few} bytes"
     );
+    // The bounds of the manual. A small host has a lower limit, and its kernel gives all sockets a tenth of its memory.
     ensure!(
-        all < 450 << 20,
-        "a thousand stalled uploads hold {all} bytes"
+        sockets < (256 << 20) + 1000 * (320 << 10),
+        "the sockets hold {sockets} bytes"
     );
+    ensure!(resident < 160 << 20, "the balancer holds {resident} bytes");
     Ok(())
 }
 
