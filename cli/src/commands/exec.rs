@@ -7,6 +7,7 @@ use std::io::{self, ErrorKind, IsTerminal, Read, Write};
 use std::process::ExitCode;
 
 use anyhow::{Context, Result, bail};
+use prost::bytes::Bytes;
 use swarmlet_core::secret_variables;
 use swarmlet_proto::v1;
 use swarmlet_proto::v1::exec_input::Kind as Input;
@@ -17,6 +18,7 @@ use tonic::Streaming;
 
 use crate::args::ExecArgs;
 use crate::client::{Client, ClientError, call, status_error};
+use crate::output::bulk::BulkOutput;
 use crate::terminal::{self, RawMode};
 use crate::values::env_variable;
 
@@ -208,6 +210,7 @@ async fn follow_size(input: &mpsc::Sender<v1::ExecInput>) -> anyhow::Error {
 
 /// Writes the output of the command, and returns its exit code.
 async fn show(output: &mut Streaming<v1::ExecOutput>, tty: bool) -> Result<ExitCode> {
+    let mut stdout = BulkOutput::new(io::stdout())?;
     loop {
         let message = output.message().await;
         let Some(message) = message.map_err(|status| status_error(&status))? else {
@@ -215,8 +218,12 @@ async fn show(output: &mut Streaming<v1::ExecOutput>, tty: bool) -> Result<ExitC
             return Err(ClientError::Broken(reason).into());
         };
         let written = match message.kind {
-            Some(Output::Stdout(data)) => write(io::stdout(), data).await,
-            Some(Output::Stderr(data)) => write(io::stderr(), data).await,
+            Some(Output::Stdout(data)) => {
+                let written;
+                (stdout, written) = write(stdout, data).await?;
+                written
+            }
+            Some(Output::Stderr(data)) => write(io::stderr(), data).await?.1,
             Some(Output::Place(place)) => {
                 if tty && place.candidates > 1 && io::stderr().is_terminal() {
                     // The terminal is in raw mode, and needs the carriage return.
@@ -241,15 +248,12 @@ async fn show(output: &mut Streaming<v1::ExecOutput>, tty: bool) -> Result<ExitC
 
 /// Writes in another thread. A reader such as `less` may pause, and the daemon disconnects a client that does not answer
 /// its pings.
-async fn write(
-    mut to: impl Write + Send + 'static,
-    data: impl AsRef<[u8]> + Send + 'static,
-) -> io::Result<()> {
-    tokio::task::spawn_blocking(move || {
-        to.write_all(data.as_ref())?;
-        to.flush()
-    })
-    .await?
+async fn write<W: Write + Send + 'static>(mut to: W, data: Bytes) -> Result<(W, io::Result<()>)> {
+    let write = move || {
+        let written = to.write_all(&data);
+        (to, written)
+    };
+    Ok(tokio::task::spawn_blocking(write).await?)
 }
 
 /// Says which task was chosen. In raw mode, a line feed does not return the cursor to the start of the

@@ -1,7 +1,7 @@
 //! `volume export` of a whole backup on this computer. The manager would get the file only to send its content back.
 
 use std::fs::File;
-use std::io::{self, Write};
+use std::io;
 use std::time::UNIX_EPOCH;
 
 use anyhow::Result;
@@ -11,6 +11,7 @@ use swarmlet_proto::v1;
 
 use super::backup_key;
 use crate::client::Client;
+use crate::output::bulk::BulkOutput;
 use crate::output::bytes;
 
 /// Writes the content to standard output. Returns `None`, before any output, for all other files: the manager knows what to
@@ -35,11 +36,7 @@ pub(super) async fn export_here(
         Kind::Dump => "a dump",
         _ => return None,
     };
-    let copy = move || {
-        let mut stdout = io::stdout().lock();
-        let length = reader.copy_to(&mut stdout)?;
-        stdout.flush().map(|()| length)
-    };
+    let copy = move || reader.copy_to(&mut BulkOutput::new(io::stdout())?);
     let done = async {
         let size = bytes(tokio::task::spawn_blocking(copy).await??);
         let time = Timestamp(0).after(header.time.duration_since(UNIX_EPOCH).unwrap_or_default());

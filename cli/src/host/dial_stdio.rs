@@ -5,7 +5,7 @@
 use std::fs::File;
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::Shutdown;
-use std::os::fd::{AsFd, BorrowedFd};
+use std::os::fd::AsFd;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::thread;
@@ -18,10 +18,11 @@ use tokio::runtime::Runtime;
 use crate::args::host::UserRoleArg;
 use crate::client::Client;
 use crate::host::install::settings;
+use crate::output::bulk::BulkOutput;
 use crate::remote::{Greeting, SocketFrom, Target};
 
 /// Bytes to copy at a time.
-const PART: usize = 64 << 10;
+const PART: usize = 256 << 10;
 
 /// Connects standard input and output with the daemon until one side closes the connection.
 ///
@@ -53,9 +54,9 @@ pub(crate) fn run(
         let name = name.or(invoker.as_deref());
         daemon.write_all(introduction(role, name).as_bytes())?;
     }
-    let mut output = unbuffered(io::stdout().as_fd())?;
+    let mut output = BulkOutput::new(io::stdout())?;
     output.write_all(greeting.to_string().as_bytes())?;
-    let input = unbuffered(io::stdin().as_fd())?;
+    let input = File::from(io::stdin().as_fd().try_clone_to_owned()?);
     let to_daemon = daemon.try_clone()?;
     // This thread may wait for input that never comes. It ends with the process.
     thread::spawn(move || {
@@ -86,11 +87,6 @@ async fn greeting(socket: &Path) -> Result<(Greeting, bool)> {
         },
         info.knows_users,
     ))
-}
-
-/// The standard streams of the library hold bytes back until the end of a line.
-fn unbuffered(stream: BorrowedFd<'_>) -> io::Result<File> {
-    stream.try_clone_to_owned().map(File::from)
 }
 
 /// Copies until the end. An error is one of the connection, which both sides notice.

@@ -9,6 +9,7 @@
 
 mod backup_set;
 mod balancer;
+pub(crate) mod bulk;
 mod certificate;
 mod columns;
 mod engine;

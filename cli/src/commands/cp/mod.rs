@@ -16,7 +16,7 @@ mod rules;
 mod unpack;
 
 use std::fs;
-use std::io::{self, BufReader, BufWriter, ErrorKind, IsTerminal, Write};
+use std::io::{self, BufReader, BufWriter, ErrorKind, IsTerminal};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
@@ -26,6 +26,7 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use super::project::name::{self, Prefer};
 use crate::args::CpArgs;
+use crate::output::bulk::BulkOutput;
 use crate::remote::Target;
 use crate::waiting::Wait;
 use connection::Connection;
@@ -79,12 +80,8 @@ async fn download(mut connection: Connection, source: &str, args: &CpArgs) -> Re
             "a tar archive cannot be shown in a terminal: redirect the output"
         );
         let print = |archive| {
-            let mut stdout = io::stdout().lock();
-            io::copy(
-                &mut BufReader::with_capacity(connection::PART, archive),
-                &mut stdout,
-            )?;
-            Ok(stdout.flush()?)
+            let mut archive = BufReader::with_capacity(connection::PART, archive);
+            Ok(io::copy(&mut archive, &mut BulkOutput::new(io::stdout())?).map(drop)?)
         };
         return connection
             .download(path, std::future::pending(), print)
