@@ -5,15 +5,19 @@
 
 use std::collections::HashMap;
 use std::fs::{self, DirBuilder, File, Permissions};
-use std::io::{self, ErrorKind, Read};
+use std::io::{self, BufReader, ErrorKind, Read};
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::{Component, Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, Result, bail, ensure};
-use tar::{Archive, EntryType};
+use tar::{Archive, Entry, EntryType};
+use tempfile::NamedTempFile;
 
+use super::connection::PART;
 use super::rules::Plan;
+
+const INCOMPLETE: &str = "Docker sent an incomplete archive: try again";
 
 /// `packed_as` is the name of the copied file or directory in the archive. Without one, the whole archive is copied.
 pub(super) fn unpack(archive: impl Read, packed_as: Option<&str>, plan: &Plan) -> Result<()> {
@@ -66,16 +70,22 @@ impl Stage {
                 );
                 continue;
             }
+            let data = self.take_large_data(&mut entry)?;
             ensure!(
                 entry.unpack_in(&self.path)?,
                 "the archive has the invalid name {name:?}"
             );
-            if header.entry_type().is_dir() {
-                let mut path = self.path.clone();
-                path.extend(
-                    name.components()
-                        .filter(|part| matches!(part, Component::Normal(_))),
-                );
+            let mut path = self.path.clone();
+            path.extend(
+                name.components()
+                    .filter(|part| matches!(part, Component::Normal(_))),
+            );
+            if let Some(data) = data {
+                let empty = path.symlink_metadata()?;
+                data.as_file().set_permissions(empty.permissions())?;
+                data.as_file().set_modified(empty.modified()?)?;
+                data.persist(&path)?;
+            } else if header.entry_type().is_dir() {
                 fs::set_permissions(&path, Permissions::from_mode(0o700))?;
                 let time = UNIX_EPOCH.checked_add(Duration::from_secs(header.mtime()?));
                 self.directories
@@ -84,8 +94,30 @@ impl Stage {
         }
         // An archive ends with two empty blocks, of which the library reads one. It also accepts a stream without them.
         let rest = io::copy(&mut archive.into_inner(), &mut io::sink())?;
-        ensure!(rest >= 512, "Docker sent an incomplete archive: try again");
+        ensure!(rest >= 512, INCOMPLETE);
         Ok(())
+    }
+
+    /// The library writes 8 KiB at a time, which takes three times as long. So it gets only an empty file to create, and
+    /// the result of this function replaces that.
+    fn take_large_data(&self, entry: &mut Entry<'_, impl Read>) -> Result<Option<NamedTempFile>> {
+        let size = entry.size();
+        if entry.header().entry_type() != EntryType::Regular || size < PART as u64 {
+            return Ok(None);
+        }
+        let mut file = NamedTempFile::new_in(&self.path)?;
+        let copied = io::copy(
+            &mut BufReader::with_capacity(PART, &mut *entry),
+            file.as_file_mut(),
+        );
+        let copied = copied.with_context(|| {
+            format!(
+                "cannot copy {}",
+                String::from_utf8_lossy(&entry.path_bytes())
+            )
+        })?;
+        ensure!(copied == size, INCOMPLETE);
+        Ok(Some(file))
     }
 
     /// An existing directory keeps its mode and its other files.
@@ -206,6 +238,36 @@ mod tests {
         }
         unpack(&archive[..], Some("other"), &into(to.path())).unwrap_err();
         assert_eq!(fs::read_dir(&to).unwrap().count(), 0);
+    }
+
+    #[test]
+    fn a_large_file_keeps_its_bytes_time_and_names_and_is_never_cut() {
+        let (source, to) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let (large, time) = (
+            source.path().join("large"),
+            UNIX_EPOCH + Duration::from_secs(1_000_000),
+        );
+        let bytes = Vec::from_iter((0..251).cycle().take(2 * PART + 1));
+        fs::write(&large, &bytes).unwrap();
+        File::open(&large).unwrap().set_modified(time).unwrap();
+        fs::set_permissions(&large, Permissions::from_mode(0o4550)).unwrap();
+        fs::hard_link(&large, source.path().join("twin")).unwrap();
+        let mut archive = Vec::new();
+        pack(source.path(), Some("d"), &mut archive).unwrap();
+
+        let error = unpack(&archive[..2 * PART], Some("d"), &into(to.path())).unwrap_err();
+        assert_eq!(error.to_string(), INCOMPLETE);
+        assert_eq!(fs::read_dir(&to).unwrap().count(), 0);
+
+        unpack(&archive[..], Some("d"), &into(to.path())).unwrap();
+        let copy = to.path().join("copy");
+        let found = copy.join("large").metadata().unwrap();
+        assert_eq!(
+            (found.mode(), found.nlink(), found.modified().unwrap()),
+            (0o100_550, 2, time)
+        );
+        assert!(fs::read(copy.join("twin")).unwrap() == bytes);
+        assert_eq!(fs::read_dir(copy).unwrap().count(), 2);
     }
 
     #[test]
