@@ -43,6 +43,8 @@ const NO_COOKIE: [u8; 8] = [0xff; 8];
 const REPLY_HEADER_LEN: usize = 72;
 /// Offset of the write queue's length in the reply.
 const WRITE_QUEUE_AT: usize = 4 + 48 + 8;
+/// Offset of the owner's user ID in the reply.
+const OWNER_AT: usize = WRITE_QUEUE_AT + 4;
 
 /// Queries the kernel. The netlink socket is opened with the first query.
 #[derive(Debug, Default)]
@@ -98,12 +100,29 @@ impl TcpInfoReader {
     fn ask(&mut self, socket: impl AsFd) -> io::Result<TcpInfo> {
         let local = SocketAddr::try_from(getsockname(&socket)?)?;
         let peer = getpeername(&socket)?.ok_or(io::ErrorKind::NotConnected)?;
-        let request = request(local, SocketAddr::try_from(peer)?);
+        self.query(local, SocketAddr::try_from(peer)?, TcpInfo::read)
+    }
+
+    /// The ID of the user who has created the socket of this machine with these addresses.
+    ///
+    /// # Errors
+    ///
+    /// There is no such socket, or the kernel does not support the query.
+    pub fn owner(&mut self, local: SocketAddr, peer: SocketAddr) -> io::Result<u32> {
+        self.query(local, peer, |answer| number(answer, OWNER_AT))
+    }
+
+    fn query<T>(
+        &mut self,
+        local: SocketAddr,
+        peer: SocketAddr,
+        read: impl Fn(&[u8]) -> Option<T>,
+    ) -> io::Result<T> {
         let netlink = match &self.netlink {
             Some(netlink) => netlink,
             None => self.netlink.insert(Netlink::socket_diagnosis()?),
         };
-        let mut found = netlink.query(SOCK_DIAG_BY_FAMILY, ACK, &request, TcpInfo::read)?;
+        let mut found = netlink.query(SOCK_DIAG_BY_FAMILY, ACK, &request(local, peer), read)?;
         found
             .pop()
             .ok_or_else(|| io::Error::other("no such socket"))
@@ -232,6 +251,28 @@ mod tests {
     fn the_kernel_tells_of_both_families() {
         check("127.0.0.1:0");
         check("[::1]:0");
+    }
+
+    #[test]
+    fn the_owner_of_a_client_is_found_also_if_its_socket_is_for_ipv6() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let (server, user) = (
+            listener.local_addr().unwrap(),
+            rustix::process::geteuid().as_raw(),
+        );
+        let mut reader = TcpInfoReader::default();
+        assert_eq!(reader.owner(server, server).unwrap(), user, "the listener");
+        for address in ["127.0.0.1", "::ffff:127.0.0.1"] {
+            let socket = TcpStream::connect((address, server.port())).unwrap();
+            // Root can give a socket away, and its own ID would also be read from a wrong offset.
+            let expected =
+                std::os::unix::fs::fchown(&socket, Some(4321), None).map_or(user, |()| 4321);
+            let (_accepted, client) = listener.accept().unwrap();
+            assert_eq!(reader.owner(client, server).unwrap(), expected);
+        }
+        reader
+            .owner("127.0.0.2:1".parse().unwrap(), server)
+            .unwrap_err();
     }
 
     #[test]

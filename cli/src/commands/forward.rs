@@ -3,7 +3,7 @@
 //! Each accepted connection is one call of `Exec/Run`, so the manager chooses a task each time. `agent/src/forwarder.rs`
 //! is the other end. A half-close is passed on, and every failure becomes a reset.
 
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -78,11 +78,8 @@ pub(crate) async fn run(mut args: ForwardArgs, target: &Target) -> Result<()> {
             port: remote.into(),
         };
         let mut probe = open(&client, &request).await?;
-        text += &format!(
-            "Forwarding {} to port {remote} of {}\n",
-            listener.local_addr()?,
-            probe.place
-        );
+        let address = listener.local_addr()?;
+        text += &format!("Forwarding {address} to port {remote} of {}\n", probe.place);
         // Servers log a reset, but no orderly end.
         probe
             .input
@@ -91,7 +88,7 @@ pub(crate) async fn run(mut args: ForwardArgs, target: &Target) -> Result<()> {
         tokio::spawn(tokio::time::timeout(PATIENCE, async move {
             while receive(&mut probe.output).await.is_ok() {}
         }));
-        ports.push(accept(listener, &link, request));
+        ports.push(accept(listener, address, &link, request));
     }
     drop(client);
     print(&text)?;
@@ -119,18 +116,35 @@ impl Link {
     }
 }
 
-async fn accept(listener: TcpListener, link: &Arc<Link>, request: v1::ExecForward) {
+async fn accept(
+    listener: TcpListener,
+    address: SocketAddr,
+    link: &Arc<Link>,
+    request: v1::ExecForward,
+) {
+    let knows_owners = owner(address, address).is_some();
+    if cfg!(target_os = "linux") && !knows_owners {
+        eprintln!(
+            "warning: every user of this computer can use {address}, because its kernel lacks the module tcp_diag"
+        );
+    }
     loop {
         let Ok((local, client)) = listener.accept().await else {
             // No file descriptor is free.
             sleep(PAUSE).await;
             continue;
         };
-        if let Some(user) = other_user(client) {
-            eprintln!(
-                "warning: a connection of user {user} was refused: only you and root may use this port"
-            );
-            continue;
+        // The task takes each connection for one from its localhost, and may ask for no password.
+        match owner(client, address) {
+            Some(user) if ![0, rustix::process::geteuid().as_raw()].contains(&user) => {
+                eprintln!(
+                    "warning: a connection of user {user} was refused: only you and root may use this port"
+                );
+                continue;
+            }
+            // The client has reset its connection already.
+            None if knows_owners => continue,
+            Some(_) | None => {}
         }
         let (link, request) = (link.clone(), request.clone());
         tokio::spawn(async move {
@@ -144,38 +158,17 @@ async fn accept(listener: TcpListener, link: &Arc<Link>, request: v1::ExecForwar
     }
 }
 
-/// The owner of a client's socket, if that is another user of this computer. The task takes each connection for one from its
-/// localhost, and may ask for no password. Only Linux tells the owner.
-fn other_user(client: SocketAddr) -> Option<u32> {
-    let words = |octets: &[u8]| -> String {
-        let words = octets.as_chunks::<4>().0.iter();
-        words
-            .flat_map(|word| format!("{:08X}", u32::from_ne_bytes(*word)).into_bytes())
-            .map(char::from)
-            .collect()
-    };
-    // A socket of IPv6 can connect to an address of IPv4.
-    let tables = match client.ip().to_canonical() {
-        IpAddr::V4(ip) => vec![
-            ("tcp", words(&ip.octets())),
-            ("tcp6", words(&ip.to_ipv6_mapped().octets())),
-        ],
-        IpAddr::V6(ip) => vec![("tcp6", words(&ip.octets()))],
-    };
-    let allowed = [0, rustix::process::geteuid().as_raw()];
-    tables.into_iter().find_map(|(table, address)| {
-        let (sockets, local) = (
-            std::fs::read_to_string(format!("/proc/net/{table}")).ok()?,
-            format!("{address}:{:04X}", client.port()),
-        );
-        let rows = sockets
-            .lines()
-            .map(|line| Vec::from_iter(line.split_whitespace()));
-        let mut owners = rows
-            .filter(|row| row.get(1) == Some(&local.as_str()))
-            .filter_map(|row| row.get(7)?.parse().ok());
-        owners.find(|user| !allowed.contains(user))
-    })
+/// The user who has the socket with these addresses. Only Linux tells.
+fn owner(local: SocketAddr, peer: SocketAddr) -> Option<u32> {
+    #[cfg(target_os = "linux")]
+    return swarmlet_lb::TcpInfoReader::default()
+        .owner(local, peer)
+        .ok();
+    #[cfg(not(target_os = "linux"))]
+    {
+        let _ = (local, peer);
+        None
+    }
 }
 
 async fn serve(mut local: TcpStream, link: &Link, request: &v1::ExecForward) -> Result<()> {
