@@ -136,10 +136,12 @@ impl ReceiveLimit {
         self.reserve(socket);
     }
 
-    /// The size of the buffer, if the sender is distant. The kernel keeps it at two to four times the bytes of a round trip.
-    pub(crate) fn distant_buffer_len(&self) -> Option<usize> {
-        let buffer = self.buffer.as_ref()?;
-        (buffer.distance == Distance::Distant).then_some(buffer.len)
+    /// The sender's distance and the size of the buffer, once they are known. The kernel keeps the buffer for a distant
+    /// sender at two to four times the bytes of a round trip.
+    pub(crate) fn buffer_len(&self) -> Option<(Distance, usize)> {
+        self.buffer
+            .as_ref()
+            .map(|buffer| (buffer.distance, buffer.len))
     }
 
     fn reserve(&mut self, socket: BorrowedFd<'_>) {

@@ -65,10 +65,7 @@ impl Backlog {
         wire: &Wire,
         announce: impl FnOnce(u32) -> Result<(), h2::Error>,
     ) {
-        if lock(&self.0)
-            .window
-            .adapt(|| wire.distant_buffer_len(), announce)
-        {
+        if lock(&self.0).window.adapt(|| wire.buffer_len(), announce) {
             cx.waker().wake_by_ref();
         }
     }

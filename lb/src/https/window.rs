@@ -11,7 +11,7 @@ use slab::Slab;
 
 use crate::budget::{Budget, Distance, Reservation};
 
-/// The window at first, and for nearby peers: 2 Gbit/s with a round trip of 1 ms.
+/// The window at first: 2 Gbit/s with a round trip of 1 ms.
 pub(super) const INITIAL_WINDOW: u32 = 256 * 1024;
 /// The window for all streams of a connection. Browsers open at most 256.
 pub(super) const CONNECTION_WINDOW: u32 = 256 * INITIAL_WINDOW;
@@ -64,7 +64,7 @@ impl StreamWindow {
     /// acknowledged. Returns whether the connection needs another turn.
     pub(super) fn adapt(
         &mut self,
-        distant_buffer_len: impl FnOnce() -> Option<usize>,
+        buffer_len: impl FnOnce() -> Option<(Distance, usize)>,
         announce: impl FnOnce(u32) -> Result<(), h2::Error>,
     ) -> bool {
         if self.bodies.is_empty() {
@@ -77,8 +77,13 @@ impl StreamWindow {
                 let _ = body.release_capacity(0);
             }
         }
-        let share = self.reservation.allowed(Distance::Distant);
-        let len = window_len(distant_buffer_len(), share, self.bodies.len());
+        let (distance, buffer_len) = buffer_len().unwrap_or((Distance::Nearby, 0));
+        let len = window_len(
+            distance,
+            buffer_len,
+            self.reservation.allowed(distance),
+            self.bodies.len(),
+        );
         let is_announced = len != self.len && announce(len).is_ok();
         if is_announced {
             self.has_shrunk |= len < self.len;
@@ -95,10 +100,15 @@ impl StreamWindow {
     }
 }
 
-/// Four times the buffer, because the sender doubles its rate with each round trip, and learns of a window one later. The
-/// windows of all bodies leave half of the connection's window to later ones.
-fn window_len(distant_buffer_len: Option<usize>, share: usize, bodies: usize) -> u32 {
-    let wanted = (4 * distant_buffer_len.unwrap_or(0)).next_power_of_two();
+/// A nearby sender gets as much as its buffer, which lasts while the receiver pauses for a moment. A distant one gets four
+/// times as much, because it doubles its rate with each round trip, and learns of a window one later.
+///
+/// The windows of all bodies leave half of the connection's window to later ones.
+fn window_len(distance: Distance, buffer_len: usize, share: usize, bodies: usize) -> u32 {
+    let wanted = match distance {
+        Distance::Nearby => buffer_len,
+        Distance::Distant => (4 * buffer_len).next_power_of_two(),
+    };
     let allowed = share.min(CONNECTION_WINDOW as usize / 2) / bodies;
     1 << wanted.min(allowed).max(INITIAL_WINDOW as usize).ilog2()
 }
@@ -108,26 +118,26 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_window_follows_the_buffer_of_a_distant_peer_within_its_share() {
-        for (buffer_kib, share_kib, bodies, expected_kib) in [
-            (None, 65_536, 1, 256),
-            (Some(128), 65_536, 1, 512),
-            (Some(700), 65_536, 1, 4_096),
-            (Some(32_768), 65_536, 1, 32_768),
-            (Some(32_768), 65_536, 3, 8_192),
-            (Some(32_768), 65_536, 1_000, 256),
-            (Some(32_768), 3_000, 1, 2_048),
-            (Some(32_768), 0, 1, 256),
+    fn the_window_follows_the_buffer_within_its_share() {
+        use Distance::{Distant, Nearby};
+        for (distance, buffer_kib, share_kib, bodies, expected_kib) in [
+            (Nearby, 0, 65_536, 1, 256),
+            (Nearby, 512, 65_536, 1, 512),
+            (Nearby, 2_500, 65_536, 1, 2_048),
+            (Nearby, 2_500, 0, 1, 256),
+            (Distant, 128, 65_536, 1, 512),
+            (Distant, 700, 65_536, 1, 4_096),
+            (Distant, 32_768, 65_536, 1, 32_768),
+            (Distant, 32_768, 65_536, 3, 8_192),
+            (Distant, 32_768, 65_536, 1_000, 256),
+            (Distant, 32_768, 3_000, 1, 2_048),
+            (Distant, 32_768, 0, 1, 256),
         ] {
-            let len = window_len(
-                buffer_kib.map(|kib: usize| kib << 10),
-                share_kib << 10,
-                bodies,
-            );
+            let len = window_len(distance, buffer_kib << 10, share_kib << 10, bodies);
             assert_eq!(
                 len >> 10,
                 expected_kib,
-                "{buffer_kib:?}, {share_kib}, {bodies}"
+                "{distance:?}, {buffer_kib}, {share_kib}, {bodies}"
             );
         }
     }
@@ -166,7 +176,7 @@ mod tests {
                     body.flow_control().release_capacity(len).unwrap();
                     received += len;
                 }
-                let buffer_len = || (received < 1 << 20).then_some(4 << 20);
+                let buffer_len = || (received < 1 << 20).then_some((Distance::Distant, 4 << 20));
                 if window.adapt(buffer_len, |len| connection.set_initial_window_size(len)) {
                     cx.waker().wake_by_ref();
                 }

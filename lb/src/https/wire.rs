@@ -22,7 +22,7 @@ use tokio::{
 
 use super::{client::Client, linger::linger, lock, worker::Worker};
 use crate::{
-    budget::Budget,
+    budget::{Budget, Distance},
     clock::CoarseInstant,
     connection::{Finding, Moved},
     delayed_reset::DelayedReset,
@@ -134,9 +134,9 @@ impl Wire {
         state.receive_limit().note_waiting();
     }
 
-    /// See [`ReceiveLimit::distant_buffer_len`].
-    pub(super) fn distant_buffer_len(&self) -> Option<usize> {
-        lock(&self.0).receive_limit().distant_buffer_len()
+    /// See [`ReceiveLimit::buffer_len`].
+    pub(super) fn buffer_len(&self) -> Option<(Distance, usize)> {
+        lock(&self.0).receive_limit().buffer_len()
     }
 
     /// Whether bytes have arrived since [`Wire::lend`].
