@@ -21,8 +21,8 @@ pub(crate) const SUBJECT: Subject = Subject {
     method: "## How it is measured\n\n\
         curl connects to the first of two hosts. A program delays the packets either to the client, or to the second host, \
         which then has the task. The MTU is 9000, and all send buffers may grow to 32 MiB. A transfer is counted by its \
-        receiver, from its first byte, for about 20 round trips and a second. The others reach a distant task without encryption, also where \
-        swarmlet uses its relay. Their windows of HTTP/2 are raised to 32 MiB.\n",
+        receiver, from its first byte, for about 20 round trips and a second. Where swarmlet uses its relay, the others \
+        also encrypt the distant link, and a second HAProxy decrypts it. Their windows of HTTP/2 are raised to 32 MiB.\n",
 };
 
 const ROUND_TRIPS_MS: [u64; 3] = [20, 100, 200];
@@ -79,9 +79,12 @@ const WAYS: [Way; 5] = [
     },
 ];
 
-/// The other proxies reach a container as well. Beside the relay, they reach a process, so that they too have the large MTU.
+/// The other proxies reach a container as well, either directly or through a second HAProxy with TLS.
 const PEER_TASK_PORT: u16 = 9001;
-const PEER_SERVER_PORT: u16 = 9000;
+const PEER_RELAY_PORT: u16 = 9000;
+
+const HAPROXY_SETTINGS: &str = "global\n  maxconn 100\n  tune.bufsize 65536\n  tune.h2.fe.rxbuf 32m\n\
+    defaults\n  timeout connect 5s\n  timeout client 1m\n  timeout server 1m\n";
 
 pub(crate) fn measure(session: &mut Session) -> Result<()> {
     session.uses(peers::haproxy_version()?);
@@ -198,20 +201,31 @@ fn set_up(hosts: &Hosts) -> Result<()> {
             .swarmlet(&Vec::from_iter(words.split(' ').chain([&sysctl, "sink"])))?
             .success()?;
     }
-    let (port, program) = (PEER_SERVER_PORT.to_string(), std::env::current_exe()?);
     for host in hosts {
-        host.spawn("sink", &program, &["traffic", "sink", "--port", &port])?;
         let published = format!("--publish={PEER_TASK_PORT}:80");
         host.docker(&["run", "--detach", &sysctl, &published, "sink"])?
             .success()?;
     }
-    for (name, program, flags, text) in [
-        (HAPROXY, peers::HAPROXY, ["-db", "-f"], haproxy(hosts, &pem)),
-        (NGINX, peers::NGINX, ["-q", "-c"], nginx(hosts, &pem)),
+    for (host, name, program, flags, text) in [
+        (
+            entry,
+            HAPROXY,
+            peers::HAPROXY,
+            ["-db", "-f"],
+            haproxy(hosts, &pem),
+        ),
+        (entry, NGINX, peers::NGINX, ["-q", "-c"], nginx(hosts, &pem)),
+        (
+            &hosts[1],
+            "relay",
+            peers::HAPROXY,
+            ["-db", "-f"],
+            peer_relay(&hosts[1], &pem),
+        ),
     ] {
         let path = format!("{}/{name}.conf", directory.display());
         fs::write(&path, text)?;
-        entry.spawn(name, program, &[flags[0], flags[1], &path])?;
+        host.spawn(name, program, &[flags[0], flags[1], &path])?;
     }
     wait_until(LIMIT, "the tasks", || {
         Ok((nodes::swarmlet(entry, "service ls")?
@@ -227,10 +241,13 @@ impl Way {
         &hosts[usize::from(self.has_distant_task)]
     }
 
+    fn is_relayed(&self) -> bool {
+        self.has_distant_task && self.protocol == Protocol::Http2
+    }
+
     fn peer_server(&self, hosts: &Hosts) -> String {
-        let is_relayed = self.has_distant_task && self.protocol == Protocol::Http2;
-        let port = if is_relayed {
-            PEER_SERVER_PORT
+        let port = if self.is_relayed() {
+            PEER_RELAY_PORT
         } else {
             PEER_TASK_PORT
         };
@@ -246,12 +263,16 @@ fn haproxy(hosts: &Hosts, pem: &str) -> String {
             Protocol::Http2 => ("http", format!("ssl crt {pem} alpn h2")),
         };
         let (port, server) = (way.port + 1, way.peer_server(hosts));
-        format!("listen on{port}\n  mode {mode}\n  bind :{port} {tls}\n  server task {server}\n")
+        let onward = if way.is_relayed() { "ssl verify none" } else { "" };
+        format!("listen on{port}\n  mode {mode}\n  bind :{port} {tls}\n  server task {server} {onward}\n")
     });
+    format!("{HAPROXY_SETTINGS}{}", listeners.concat())
+}
+
+fn peer_relay(host: &Host, pem: &str) -> String {
+    let task = format!("{}:{PEER_TASK_PORT}", host.address());
     format!(
-        "global\n  maxconn 100\n  tune.bufsize 65536\n  tune.h2.fe.rxbuf 32m\n\
-         defaults\n  timeout connect 5s\n  timeout client 1m\n  timeout server 1m\n{}",
-        listeners.concat()
+        "{HAPROXY_SETTINGS}listen relay\n  bind :{PEER_RELAY_PORT} ssl crt {pem}\n  server task {task}\n"
     )
 }
 
@@ -259,9 +280,10 @@ fn nginx(hosts: &Hosts, pem: &str) -> String {
     let (mut streams, mut sites) = (String::new(), String::new());
     for way in &WAYS {
         let (port, server) = (way.port + 2, way.peer_server(hosts));
+        let scheme = if way.is_relayed() { "https" } else { "http" };
         let site = |tls| {
             format!(
-                "server {{ listen {port}{tls}; location / {{ proxy_pass http://{server}; }} }}\n"
+                "server {{ listen {port}{tls}; location / {{ proxy_pass {scheme}://{server}; }} }}\n"
             )
         };
         match way.protocol {
