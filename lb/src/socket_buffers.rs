@@ -319,7 +319,7 @@ mod tests {
             lens,
             [first, 2 * first, usize::MAX].map(|len| len.min(NEARBY_BUFFER_LEN))
         );
-        assert_eq!(limit.distant_buffer_len(), None);
+        assert_eq!(limit.buffer_len(), Some((Nearby, NEARBY_BUFFER_LEN)));
     }
 
     #[test]
@@ -343,8 +343,8 @@ mod tests {
         }));
         limit.note_read(socket, CHECK_AFTER);
         assert_eq!(
-            (state(), limit.distant_buffer_len()),
-            ((400, false), Some(400 << 10))
+            (state(), limit.buffer_len()),
+            ((400, false), Some((Distant, 400 << 10)))
         );
         assert_eq!(other.allowed(Distant) >> 10, (16_384 - 400 - 192) / 4);
         limit.note_waiting();
