@@ -7,19 +7,30 @@
 /// [`lines`].
 macro_rules! eprintln {
     () => {
-        ::std::eprintln!()
+        $crate::message::write("\n")
     };
     ($($message:tt)+) => {{
         $crate::waiting::note_output();
-        ::std::eprintln!("{}", ::swarmlet_core::model::printable(&format!($($message)+)))
+        $crate::message::write(&format!("{}\n", ::swarmlet_core::model::printable(&format!($($message)+))))
     }};
 }
 
 /// Prints a table or a prompt. Newlines stay, as in [`lines`].
 macro_rules! eprint {
     ($($message:tt)+) => {
-        ::std::eprint!("{}", ::swarmlet_core::model::printable_lines(&format!($($message)+)))
+        $crate::message::write(&::swarmlet_core::model::printable_lines(&format!($($message)+)))
     };
+}
+
+/// Prints a text that is printable already. The macros of the standard library would panic if stderr is full or closed, and
+/// so end the command halfway.
+pub(crate) fn write(printable: &str) {
+    if cfg!(test) {
+        // Only this is captured.
+        std::eprint!("{printable}");
+    } else {
+        let _lost = std::io::Write::write_all(&mut std::io::stderr(), printable.as_bytes());
+    }
 }
 
 /// Prints a text that has several lines on purpose. Its parts from outside must be printable already, or be lines
