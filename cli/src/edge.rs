@@ -21,6 +21,7 @@ use crate::args::{
 };
 use crate::client::{ClientError, warn_of_full_disks, warn_of_stale};
 use crate::commands::project::name::Prefer;
+use crate::output::bulk::ReaderGone;
 use crate::progress::{Failed, Interrupted};
 use crate::remote::{SocketFrom, Target};
 use crate::runtime::one_thread;
@@ -56,6 +57,7 @@ pub(crate) fn main() -> ExitCode {
             code
         }
         Err(error) if error.is::<Interrupted>() => ExitCode::from(Interrupted::EXIT_CODE),
+        Err(error) if ReaderGone::is_cause_of(&error) => ExitCode::from(ReaderGone::EXIT_CODE),
         Err(error) => {
             // An object that a stale state lacks may exist. A refusal for lack of a leader needs no warning.
             if !matches!(error.downcast_ref(), Some(ClientError::Unavailable(_))) {

@@ -3,11 +3,11 @@
 //! There is no read-ahead: while a write blocks, the daemon waits, too. The same applies to standard
 //! input while the command does not read.
 
-use std::io::{self, ErrorKind, IsTerminal, Read, Write};
+use std::io::{self, ErrorKind, IsTerminal, Read};
 use std::process::ExitCode;
 
 use anyhow::{Context, Result, bail};
-use prost::bytes::Bytes;
+use rustix::event::PollFlags;
 use swarmlet_core::secret_variables;
 use swarmlet_proto::v1;
 use swarmlet_proto::v1::exec_input::Kind as Input;
@@ -18,7 +18,7 @@ use tonic::Streaming;
 
 use crate::args::ExecArgs;
 use crate::client::{Client, ClientError, call, status_error};
-use crate::output::bulk::BulkOutput;
+use crate::output::bulk::{BulkOutput, wait_for};
 use crate::terminal::{self, RawMode};
 use crate::values::env_variable;
 
@@ -27,9 +27,6 @@ const WAITING: usize = 4;
 
 /// Maximum number of bytes of standard input in a message.
 const PART: usize = 256 << 10;
-
-/// The exit code of a program that writes to a closed pipe.
-const BROKEN_PIPE: u8 = 128 + 13;
 
 /// `swarmlet exec`.
 ///
@@ -173,6 +170,10 @@ fn read_input(input: &mpsc::Sender<v1::ExecInput>, has_end: bool) {
     loop {
         let kind = match stdin.read(&mut part) {
             Err(error) if error.kind() == ErrorKind::Interrupted => continue,
+            Err(error) if error.kind() == ErrorKind::WouldBlock => {
+                wait_for(&stdin, PollFlags::IN);
+                continue;
+            }
             Ok(length) if length > 0 => Input::Data(part[..length].to_vec().into()),
             // An input that cannot be read has ended.
             Ok(_) | Err(_) if has_end => Input::End(v1::ExecInputEnd {}),
@@ -210,7 +211,10 @@ async fn follow_size(input: &mpsc::Sender<v1::ExecInput>) -> anyhow::Error {
 
 /// Writes the output of the command, and returns its exit code.
 async fn show(output: &mut Streaming<v1::ExecOutput>, tty: bool) -> Result<ExitCode> {
-    let mut stdout = BulkOutput::new(io::stdout())?;
+    let (mut stdout, mut stderr) = (
+        BulkOutput::new(io::stdout())?,
+        BulkOutput::new(io::stderr())?,
+    );
     loop {
         let message = output.message().await;
         let Some(message) = message.map_err(|status| status_error(&status))? else {
@@ -218,16 +222,12 @@ async fn show(output: &mut Streaming<v1::ExecOutput>, tty: bool) -> Result<ExitC
             return Err(ClientError::Broken(reason).into());
         };
         let written = match message.kind {
-            Some(Output::Stdout(data)) => {
-                let written;
-                (stdout, written) = write(stdout, data).await?;
-                written
-            }
-            Some(Output::Stderr(data)) => write(io::stderr(), data).await?.1,
+            Some(Output::Stdout(data)) => stdout.send(data).await,
+            Some(Output::Stderr(data)) => stderr.send(data).await,
             Some(Output::Place(place)) => {
                 if tty && place.candidates > 1 && io::stderr().is_terminal() {
                     // The terminal is in raw mode, and needs the carriage return.
-                    std::eprint!("{}", choice(&place));
+                    crate::message::write(&choice(&place));
                 }
                 Ok(())
             }
@@ -236,24 +236,8 @@ async fn show(output: &mut Streaming<v1::ExecOutput>, tty: bool) -> Result<ExitC
             // A newer daemon may send messages that this version does not know.
             Some(Output::Ticket(_) | Output::Path(_) | Output::Attached(_)) | None => Ok(()),
         };
-        match written {
-            // The reader of the output has gone (`… | head -1`).
-            Err(error) if error.kind() == ErrorKind::BrokenPipe => {
-                return Ok(ExitCode::from(BROKEN_PIPE));
-            }
-            written => written?,
-        }
+        written?;
     }
-}
-
-/// Writes in another thread. A reader such as `less` may pause, and the daemon disconnects a client that does not answer
-/// its pings.
-async fn write<W: Write + Send + 'static>(mut to: W, data: Bytes) -> Result<(W, io::Result<()>)> {
-    let write = move || {
-        let written = to.write_all(&data);
-        (to, written)
-    };
-    Ok(tokio::task::spawn_blocking(write).await?)
 }
 
 /// Says which task was chosen. In raw mode, a line feed does not return the cursor to the start of the
@@ -270,7 +254,7 @@ fn choice(place: &v1::ExecPlace) -> String {
 
 fn exit_code(end: &v1::ExecEnd) -> ExitCode {
     let Some(code) = end.code else {
-        std::eprint!("The command continues to run without this terminal\r\n");
+        crate::message::write("The command continues to run without this terminal\r\n");
         return ExitCode::SUCCESS;
     };
     // Exit codes have one byte.

@@ -22,6 +22,7 @@ use crate::args::{
     StopFlags, VolumeBackupArgs, VolumeDataCommand, VolumeMoveArgs, VolumeRestoreArgs,
 };
 use crate::client::{Client, call};
+use crate::output::bulk::BulkOutput;
 use crate::output::print;
 use crate::progress::{self, Awaited};
 use crate::waiting::Wait;
@@ -40,7 +41,7 @@ pub(super) enum Ended {
 /// Where the body of a call goes.
 pub(super) enum Destination<'a> {
     File(&'a mut NewFile),
-    Stdout(tokio::io::Stdout),
+    Stdout(BulkOutput),
 }
 
 /// Runs a command on the data of a volume.
@@ -364,13 +365,10 @@ pub(super) async fn follow(
                 written.with_context(|| format!("cannot write {}", new.path.display()))?;
             }
             (Part::End, Some(Destination::File(new))) => new.is_complete = true,
-            (Part::Data(data), Some(Destination::Stdout(stdout))) => stdout
-                .write_all(&data)
-                .await
-                .context("cannot write the output")?,
-            (Part::End, Some(Destination::Stdout(stdout))) => {
-                stdout.flush().await.context("cannot write the output")?
+            (Part::Data(data), Some(Destination::Stdout(stdout))) => {
+                stdout.send(data).await.context("cannot write the output")?
             }
+            (Part::End, Some(Destination::Stdout(_))) => {}
             (Part::Data(_) | Part::End, None) => bail!("the manager has sent unexpected data"),
         }
     }

@@ -19,6 +19,7 @@ use super::volume_data::{Destination, Ended, bucket, confirm, follow};
 use super::volume_export::export_here;
 use crate::args::{LoadFlags, SavedVolume, VolumeExportArgs, VolumeRestoreArgs, VolumeVerifyArgs};
 use crate::client::{Client, call};
+use crate::output::bulk::BulkOutput;
 
 pub(super) async fn restore(args: &VolumeRestoreArgs, client: &Client) -> Result<v1::VolumeDone> {
     let is_single = |location: &Location| !location.is_bucket() || names_object(location);
@@ -206,7 +207,8 @@ async fn attempt(
     };
     let destination = request
         .is_export
-        .then(|| Destination::Stdout(tokio::io::stdout()));
+        .then(|| BulkOutput::new(io::stdout()).map(Destination::Stdout))
+        .transpose()?;
     let Link { output, mut input } = Link::new(output, answer);
     let sent = async {
         match source {
