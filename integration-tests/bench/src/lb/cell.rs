@@ -13,6 +13,8 @@ pub(crate) enum Workload {
     },
     /// Messages of 100 bytes in both directions on 64 connections.
     Keep,
+    /// The same on one connection, whose rate shows the latency.
+    Single,
     /// Eight downloads.
     Bulk,
     /// Eight downloads whose senders pace their packets with BBR.
@@ -72,6 +74,7 @@ pub(crate) fn all() -> Vec<Cell> {
             cells.extend([Layout::S, Layout::F].map(|layout| across(client_closes, layout)));
         }
     }
+    cells.push(on_loopback(Workload::Single, Layout::S));
     cells
 }
 
@@ -100,6 +103,7 @@ impl Cell {
                 client_closes: true,
             } => "One connection per request, 32 at a time; the client closes first.",
             Workload::Keep => "Messages of 100 bytes in both directions on 64 connections.",
+            Workload::Single => "Messages of 100 bytes in both directions on one connection.",
             Workload::Bulk => "Eight downloads.",
             Workload::PacedBulk => "Eight downloads with the congestion control BBR.",
             Workload::Mixed => "1000 requests per second on 16 connections, during four downloads.",
@@ -145,6 +149,7 @@ impl Workload {
         match self {
             Self::Short { .. } => "short",
             Self::Keep => "requests",
+            Self::Single => "one connection",
             Self::Bulk => "bulk",
             Self::PacedBulk => "BBR",
             Self::Mixed => "mixed",

@@ -178,6 +178,7 @@ pub(crate) fn work(setup: &Setup<'_>, contender: Contender, servers: &Servers) -
         } => (&[(small, "short --client-closes --connections 32")], 1),
         Workload::Short { .. } => (&[(small, "short --connections 32")], 1),
         Workload::Keep => (&[(small, "keep --connections 64")], 1),
+        Workload::Single => (&[(small, "keep --connections 1")], 1),
         Workload::Bulk | Workload::PacedBulk => (&[(bulk, "bulk --connections 8")], 1),
         Workload::Mixed => (
             &[
