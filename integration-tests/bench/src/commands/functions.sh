@@ -1,4 +1,4 @@
-# shellcheck shell=bash
+# shellcheck shell=bash disable=SC2153
 # What the cases of cases.rs call. commands.rs sets the variables in capitals.
 set -euo pipefail
 cd "$FILES"
