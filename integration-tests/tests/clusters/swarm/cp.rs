@@ -101,7 +101,7 @@ fn files_are_copied_as_docker_does() {
     let interrupt = format!(
         "cd {top}; truncate -s 300M big; {swarmlet} cp big peer:/; echo old > big
          {swarmlet} cp peer:/big big & copy=$!
-         for _ in $(seq 2000); do test -s .swarmlet-cp-*/big && break; sleep 0.01; done
+         for _ in $(seq 2000); do find .swarmlet-cp-* -type f -size +0 2>/dev/null | grep -q . && break; sleep 0.01; done
          kill $copy; wait $copy || echo failed; head -c 9 big; ls -A"
     );
     assert_eq!(
