@@ -18,6 +18,7 @@ use super::{
     peer::{Downstream, Peer, PeerError, Polled, Upstream},
     wire::Stream,
 };
+use crate::budget::Budget;
 use crate::framing::{
     self, Decoder, Encoder, FramingError, HeadParser, MAX_REQUEST_FIELDS, MAX_RESPONSE_FIELDS,
     Name, Part, RequestHead, ResponseHead,
@@ -25,7 +26,7 @@ use crate::framing::{
 
 /// Enough for most heads. An idle client keeps no larger buffer.
 const SMALL_READ: usize = 4 * 1024;
-/// For a connection that has filled the small buffer.
+/// For a connection that has filled the small buffer, unless memory is scarce.
 const LARGE_READ: usize = 64 * 1024;
 /// Up to this length, copying the parts of a message together costs less than `writev` does.
 const JOINED_LEN: usize = 4 * 1024;
@@ -34,6 +35,7 @@ pub(super) struct Http1Peer {
     stream: Stream,
     input: BytesMut,
     read_len: usize,
+    budget: Arc<Budget>,
     parser: HeadParser,
     decoder: Decoder,
     encoder: Encoder,
@@ -57,11 +59,12 @@ struct Output {
 }
 
 impl Http1Peer {
-    pub(super) fn new(stream: Stream) -> Self {
+    pub(super) fn new(stream: Stream, budget: &Arc<Budget>) -> Self {
         Self {
             stream,
             input: BytesMut::new(),
             read_len: SMALL_READ,
+            budget: Arc::clone(budget),
             parser: HeadParser::default(),
             decoder: Decoder::default(),
             encoder: Encoder::DONE,
@@ -135,6 +138,10 @@ impl Http1Peer {
 
     fn poll_read(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
         let room = |input: &BytesMut| input.capacity() - input.len();
+        let large_read = || LARGE_READ.min(self.budget.step() as usize);
+        if self.read_len > SMALL_READ && self.input.is_empty() && self.read_len > large_read() {
+            (self.input, self.read_len) = (BytesMut::new(), large_read());
+        }
         // This fails while queued parts share the buffer. A new one for each part would escape the memory budget.
         let is_reclaimed = self.input.is_empty() && self.input.try_reclaim(self.read_len);
         if !is_reclaimed && room(&self.input) < self.read_len / 4 {
@@ -146,7 +153,7 @@ impl Http1Peer {
             &mut self.input
         ))?;
         if room(&self.input) == 0 {
-            self.read_len = LARGE_READ;
+            self.read_len = large_read();
         }
         Poll::Ready(Ok(len))
     }
@@ -292,5 +299,33 @@ impl Output {
         ready!(Pin::new(stream).poll_flush(cx))?;
         self.needs_flush = false;
         Poll::Ready(Ok(()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::task::Waker;
+
+    use super::*;
+    use crate::budget::Reservation;
+
+    /// A stalled upload keeps its last read.
+    #[test]
+    fn reads_are_small_while_the_budget_is_used_up() {
+        let budget = Arc::new(Budget::new(16 << 20));
+        let endless = tokio::io::join(tokio::io::repeat(7), tokio::io::sink());
+        let (mut peer, mut others) = (
+            Http1Peer::new(Box::new(endless), &budget),
+            Reservation::new(&budget),
+        );
+        let kib = [0, 0, 17 << 20, 17 << 20, 0, 0].map(|reserved| {
+            others.set(reserved);
+            assert!(
+                peer.poll_read(&mut Context::from_waker(Waker::noop()))
+                    .is_ready()
+            );
+            peer.input.split().len() >> 10
+        });
+        assert_eq!(kib, [4, 64, 16, 16, 16, 64]);
     }
 }

@@ -102,7 +102,7 @@ impl Link {
             (Box::new(sender), task)
         } else {
             (
-                Box::new(Http1Peer::new(Box::new(wire.clone()))),
+                Box::new(Http1Peer::new(Box::new(wire.clone()), &budget)),
                 tokio::spawn(lost),
             )
         };

@@ -163,7 +163,10 @@ impl Session {
     }
 
     async fn serve_http1(&self, stream: Stream, wire: &Wire) -> HttpEnd {
-        let (mut peer, mut last_host) = (Http1Peer::new(stream), None);
+        let (mut peer, mut last_host) = (
+            Http1Peer::new(stream, &self.client.worker.shared.budget),
+            None,
+        );
         loop {
             let mut next = poll_fn(|cx| match peer.poll_request(cx) {
                 Poll::Pending if self.is_closing() && !peer.has_input() => Poll::Ready(Ok(None)),
