@@ -62,6 +62,10 @@ const SMALL_HOST_STEPS: &[Step] = &[
     ("small-cluster", small_hosts::make_a_cluster),
     ("tutorial", small_hosts::the_manager_runs_the_tutorial),
     ("nginx", small_hosts::the_worker_runs_ten_nginx),
+    (
+        "uploads",
+        small_hosts::the_worker_outlasts_a_thousand_stalled_uploads,
+    ),
     ("oom", small_hosts::a_container_is_killed_before_the_daemon),
     (
         "processes",

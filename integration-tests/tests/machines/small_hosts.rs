@@ -26,6 +26,13 @@ const NGINX: &str =
     "daemon off; user root; worker_processes auto; pid /nginx.pid; error_log stderr; events {}
 http { access_log off; server { listen 80; return 200 $hostname; } }";
 
+/// Lets each request wait for minutes, and reads nothing meanwhile.
+const STALLING_NGINX: &str =
+    "daemon off; user root; pid /nginx.pid; error_log stderr crit; worker_rlimit_nofile 4096;
+events { worker_connections 4000; }
+http { access_log off; client_max_body_size 0; limit_req_zone $server_port zone=all:1m rate=1r/m;
+    server { listen 80 backlog=2000; limit_req zone=all burst=5000; } }";
+
 /// Notes the least available memory, once a second.
 const WATCH_MEMORY: &str = r#"systemd-run --quiet --unit least-memory --property OOMScoreAdjust=-1000 perl -e '
     for (;; sleep 1) {
@@ -129,6 +136,44 @@ pub(crate) fn the_worker_runs_ten_nginx(laptop: &Laptop) -> Result<()> {
     let doctor = laptop.run("swarmlet doctor")?;
     ensure!(!doctor.stdout.contains("low on memory"), "{doctor:?}");
     Ok(())
+}
+
+pub(crate) fn the_worker_outlasts_a_thousand_stalled_uploads(laptop: &Laptop) -> Result<()> {
+    let worker = laptop.machines()[1];
+    fs::write(laptop.directory().join("stalling.conf"), STALLING_NGINX)?;
+    fs::write(
+        laptop.directory().join("stall.py"),
+        include_str!("stalled_uploads.py"),
+    )?;
+    laptop.done("swarmlet config create stalling.conf stalling.conf")?;
+    let address = worker.address();
+    let meanwhile = format!(
+        r#"ssh machine2 grep TCP /proc/net/sockstat
+           for _ in $(seq 15); do
+               curl -fsS --noproxy "*" --max-time 20 -o /dev/null -w "%{{time_total}} " {address}
+               swarmlet node ls | grep -q "machine2.*Ready"; sleep 1
+           done"#
+    );
+    for (kind, publish) in [("a plain port", "81:80"), ("a route", "81:80,path=/")] {
+        // nginx answers its first request at once.
+        let said = laptop.done(&format!(
+            "swarmlet service create --quiet --no-resolve-image --name stalling --publish {publish} --config stalling.conf \
+                 --constraint node.hostname==machine2 --stop-signal KILL nginx nginx -c /stalling.conf
+             curl -sS --noproxy '*' --max-time 60 -o /dev/null {address}:81
+             python3 stall.py {address} 81 '{meanwhile}'
+             swarmlet service rm stalling"
+        ))?;
+        eprintln!("{said}");
+        nothing_was_killed(worker)?;
+        let evicted =
+            worker.done("journalctl --quiet --unit swarmlet --grep 'killed a task' || true")?;
+        ensure!(evicted.is_empty(), "{evicted}");
+        print_memory(worker, &format!("with stalled uploads to {kind}"))?;
+        eventually("the end of the task", || {
+            worker.done("! docker ps | grep stalling")
+        })?;
+    }
+    all_nginx_answer(laptop)
 }
 
 pub(crate) fn a_container_is_killed_before_the_daemon(laptop: &Laptop) -> Result<()> {
