@@ -100,13 +100,13 @@ impl StreamWindow {
     }
 }
 
-/// A nearby sender gets as much as its buffer, which lasts while the receiver pauses for a moment. A distant one gets four
+/// A nearby sender's bodies share the size of its buffer, which lasts while the receiver pauses for a moment. A distant one gets four
 /// times as much, because it doubles its rate with each round trip, and learns of a window one later.
 ///
 /// The windows of all bodies leave half of the connection's window to later ones.
 fn window_len(distance: Distance, buffer_len: usize, share: usize, bodies: usize) -> u32 {
     let wanted = match distance {
-        Distance::Nearby => buffer_len,
+        Distance::Nearby => buffer_len / bodies,
         Distance::Distant => (4 * buffer_len).next_power_of_two(),
     };
     let allowed = share.min(CONNECTION_WINDOW as usize / 2) / bodies;
@@ -124,6 +124,7 @@ mod tests {
             (Nearby, 0, 65_536, 1, 256),
             (Nearby, 512, 65_536, 1, 512),
             (Nearby, 2_500, 65_536, 1, 2_048),
+            (Nearby, 2_500, 65_536, 8, 256),
             (Nearby, 2_500, 0, 1, 256),
             (Distant, 128, 65_536, 1, 512),
             (Distant, 700, 65_536, 1, 4_096),
