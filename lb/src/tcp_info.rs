@@ -14,7 +14,7 @@
 //! each of them, even if it does not read for a long time.
 //!
 //! The query uses the kernel's socket-diagnosis interface (sock_diag(7)) for a
-//! single socket, identified by its addresses.
+//! single socket, identified by its addresses. It also reports the socket's owner.
 
 use std::{
     io,

@@ -13,7 +13,7 @@ pub(crate) enum Workload {
     },
     /// Messages of 100 bytes in both directions on 64 connections.
     Keep,
-    /// The same on one connection, whose rate shows the latency.
+    /// Messages of 100 bytes in both directions on one connection. Their rate shows the latency.
     Single,
     /// Eight downloads.
     Bulk,
