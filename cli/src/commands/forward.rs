@@ -79,6 +79,11 @@ pub(crate) async fn run(mut args: ForwardArgs, target: &Target) -> Result<()> {
         };
         let mut probe = open(&client, &request).await?;
         let address = listener.local_addr()?;
+        if cfg!(target_os = "linux") && owner(address, address).is_none() {
+            bail!(
+                "cannot keep other users of this computer from using {address}: run `sudo modprobe tcp_diag`, and try again"
+            );
+        }
         text += &format!("Forwarding {address} to port {remote} of {}\n", probe.place);
         // Servers log a reset, but no orderly end.
         probe
@@ -122,12 +127,6 @@ async fn accept(
     link: &Arc<Link>,
     request: v1::ExecForward,
 ) {
-    let knows_owners = owner(address, address).is_some();
-    if cfg!(target_os = "linux") && !knows_owners {
-        eprintln!(
-            "warning: every user of this computer can use {address}, because its kernel lacks the module tcp_diag"
-        );
-    }
     loop {
         let Ok((local, client)) = listener.accept().await else {
             // No file descriptor is free.
@@ -143,7 +142,7 @@ async fn accept(
                 continue;
             }
             // The client has reset its connection already.
-            None if knows_owners => continue,
+            None if cfg!(target_os = "linux") => continue,
             Some(_) | None => {}
         }
         let (link, request) = (link.clone(), request.clone());
